@@ -12,6 +12,7 @@ mod leases;
 mod membership;
 mod moves;
 mod node_liveness;
+mod problems;
 mod proposals;
 mod read_index;
 mod reconcile_loop;
@@ -29,6 +30,7 @@ use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, SecretOrConfigI
 use crate::dirty::{Dirty, Sweep};
 use crate::dispatch::{Dispatcher, DriverResponse};
 use crate::distribution::Distribution;
+use crate::dry_run::FailureAnalysis;
 use crate::limits::{ASSIGNMENT_BATCH_DELAY, FULL_PASS_PERIOD};
 use crate::names::node_name;
 use crate::raft::{Committed, RaftNode};
@@ -95,6 +97,10 @@ pub(crate) struct LeaderState {
     releases_due: Timestamp,
     protection: crate::backups::controller::Controller,
     traffic: crate::traffic::controller::Controller,
+    problems: crate::problems::controller::Controller,
+    problems_due: bool,
+    /// The simulation of node losses that is in progress for the list of problems, and its deadline.
+    survival: Option<(FailureAnalysis, Timestamp)>,
     dispatcher: Dispatcher,
     distribution: Distribution,
     leases: Leases,
@@ -165,6 +171,9 @@ impl LeaderState {
             leases: Leases::new(now),
             read_index: ReadIndex::default(),
             traffic: crate::traffic::controller::Controller::new(&ahead, now),
+            problems: crate::problems::controller::Controller::new(&ahead, now),
+            problems_due: false,
+            survival: None,
             pending_state: PendingState::new(ahead, raft_node.next_index(), now),
             random,
             prepared: VecDeque::new(),
@@ -227,6 +236,7 @@ impl LeaderState {
     ) -> Result<Vec<Output>, LeadershipLost> {
         self.read_index.start_check(raft_node);
         self.run_passes(raft_node)?;
+        self.advance_problems(raft_node, members)?;
         self.propose(raft_node)?;
         let mut outputs = self.step_membership(raft_node, members)?;
         self.propose(raft_node)?;
@@ -259,6 +269,7 @@ impl LeaderState {
         self.dirty.liveness = true;
         self.dry_runs.are_due = true;
         self.sweep_due = true;
+        self.problems_due = true;
         self.read_index.tick();
     }
 

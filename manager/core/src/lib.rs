@@ -36,6 +36,7 @@ mod objects;
 mod output;
 pub mod plan;
 mod predicates;
+pub mod problems;
 mod raft;
 mod random;
 pub mod reconcile;

@@ -7,8 +7,9 @@ use std::fmt;
 
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Home, HomeId, Move, MoveId, NetworkAttachment,
-    NodeId, NodeState, Protection, ProtectionId, Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId,
-    TaskReason, TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
+    NodeId, NodeState, ProblemId, ProblemRecord, Protection, ProtectionId, Publication, ReleaseFailure, RevisionId,
+    Service, ServiceId, TaskId, TaskReason, TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord,
+    VolumeRecordId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -186,6 +187,11 @@ pub enum Step {
     DeleteProtection {
         id: ProtectionId,
     },
+    /// Creates or replaces the record of a problem or an event.
+    SetProblemRecord(Box<ProblemRecord>),
+    DeleteProblemRecord {
+        id: ProblemId,
+    },
     /// Marks the swarm's volume records as complete.
     EnableVolumeRecords,
     /// Marks the volumes that a node had from the start as recorded.
@@ -308,6 +314,8 @@ impl fmt::Display for Step {
             Step::RevertRelease { revision, failure } => write!(out, "revert revision {revision}: {}", failure.reason),
             Step::SetProtection(record) => write!(out, "set protection of {}", record.subject()),
             Step::DeleteProtection { id } => write!(out, "delete protection {id}"),
+            Step::SetProblemRecord(record) => write!(out, "set problem {}", record.problem.key()),
+            Step::DeleteProblemRecord { id } => write!(out, "delete problem {id}"),
             Step::EnableVolumeRecords => write!(out, "enable volume records"),
             Step::SetVolumesRecorded { node } => write!(out, "volumes of {node} are recorded"),
             Step::CompleteCaRotation { root } => write!(out, "complete-ca-rotation {root}"),

@@ -12,6 +12,7 @@ const LAYERS: &[&[&str]] = &[
     &["leader"],
     &["dry_run", "dispatch", "distribution"],
     &["control", "reconcile_round"],
+    &["problems"],
     &["access", "explain", "traffic", "dirty"],
     &["releases", "moves"],
     &["objects"],
@@ -39,7 +40,8 @@ const FEATURES: &[&str] = &["access", "backups", "moves", "releases", "routes", 
 const INTERFACES: &[&str] = &["releases::canary"];
 
 /// The modules that change the store only by steps, except for [`DIRECT_WRITERS`].
-const PLANNERS: &[&str] = &["backups", "moves", "plan", "reconcile", "reconcile_round", "routes", "traffic", "volumes"];
+const PLANNERS: &[&str] =
+    &["backups", "moves", "plan", "problems", "reconcile", "reconcile_round", "routes", "traffic", "volumes"];
 
 /// The executor of steps, and the handler of clients' requests for moves.
 const DIRECT_WRITERS: &[&str] = &["reconcile::execute", "moves::requests"];

@@ -88,10 +88,11 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         ControlReply::Planned(forecast) => forecast
             .services
             .retain(|service| tables.service_named(&service.name).is_none_or(|it| sees(&it.spec.labels))),
+        // `problems` filters its list itself, before it folds it.
+        ControlReply::Problems(_) => {}
         // The API shows no values from the specs in revisions. The others are public, or their request was checked.
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
-        | ControlReply::Problems(_)
         | ControlReply::Done
         | ControlReply::Nodes(_)
         | ControlReply::Node(_)

@@ -109,6 +109,7 @@ impl Check<'_> {
             | Request::ListVolumes
             | Request::ListVolumeRecords
             | Request::ListMoves
+            | Request::ListProblems { .. }
             | Request::ListAlerts
             | Request::ListProtections { reference: None } => {
                 self.unless(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
@@ -124,7 +125,6 @@ impl Check<'_> {
             | Request::ReportVolume { .. }
             | Request::ForgetVolume { .. }
             | Request::ForgetHome { .. }
-            | Request::ListProblems { .. }
             | Request::DrainWithVolumes { .. }
             | Request::CreateMove { subject: MoveRequest::Container { .. }, .. }
             | Request::PutCertificate { .. }

@@ -19,7 +19,7 @@ use crate::volumes::{advice, records};
 impl<'a> ProtectedSlot<'a> {
     /// Like [`Self::check_complete`], but also fails if the home does not find a volume. Snapshots are still tried then,
     /// because they make the node look again.
-    pub(super) fn check_intact(&self, record: &Protection) -> Result<(), String> {
+    pub(crate) fn check_intact(&self, record: &Protection) -> Result<(), String> {
         for volume in self.needed_volumes() {
             if let Some(fault) = volume.fault {
                 return Err(advice::describe_fault(self.tables, &volume, fault));

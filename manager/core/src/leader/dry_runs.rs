@@ -79,14 +79,18 @@ impl LeaderState {
             let text = format!("too many dry runs in progress (limit {DRY_RUNS_MAX}); retry shortly");
             return Err(ControlError::new(ControlErrorKind::Unavailable, text));
         }
-        let tables = self.pending_state.tables();
-        let count = tables.task_count();
+        let count = self.pending_state.tables().task_count();
         if count > DRY_RUN_TASKS_MAX {
             let text = format!("the swarm has {count} tasks: dry runs support at most {DRY_RUN_TASKS_MAX}");
             return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
         }
+        Ok(self.sandbox())
+    }
+
+    pub(super) fn sandbox(&self) -> Sandbox {
+        let tables = self.pending_state.tables();
         let (random, cursor) = (self.random.clone(), self.cursor.clone());
-        Ok(Sandbox::new(SandboxInit { tables, next: self.pending_state.index(), now: self.now, random, cursor }))
+        Sandbox::new(SandboxInit { tables, next: self.pending_state.index(), now: self.now, random, cursor })
     }
 
     /// Returns whether dry runs should advance now. It is true at most once per tick or new request.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use shoal_proto::model::{Departure, NodeId, NodeState};
+use shoal_proto::model::{Departure, NodeId, NodeState, NodeStatus};
 
 use super::LeaderState;
 use crate::limits::{HOST_SILENCE, NODE_GRACE_DEFAULT};
@@ -40,7 +40,7 @@ impl LeaderState {
     pub(super) fn note_return(&mut self, id: NodeId) {
         let Some(status) = self.pending_state.tables().node(id).map(|node| &node.status) else { return };
         let was_away = status.state == NodeState::Disconnected || self.heartbeats.was_daemon_away(id);
-        if was_away || status.departure == Some(Departure::Restart) {
+        if was_away || is_about_to_restart(status) {
             self.heartbeats.on_return(id, NODE_GRACE_DEFAULT);
         }
     }
@@ -83,9 +83,7 @@ impl LeaderState {
     fn is_lost_manager(&self, node: NodeId) -> bool {
         let tables = self.pending_state.tables();
         self.is_host_silent(node, Duration::ZERO)
-            && tables
-                .node(node)
-                .is_some_and(|it| it.manager.is_some() && it.status.departure != Some(Departure::Restart))
+            && tables.node(node).is_some_and(|it| it.manager.is_some() && !is_about_to_restart(&it.status))
             && self.heartbeats.is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
     }
 
@@ -94,4 +92,9 @@ impl LeaderState {
         let since = || self.fault_reports.kernel_silent_since(self.pending_state.tables(), node);
         self.dispatcher.is_suspect(node) && since().is_some_and(|since| self.now.since(since) >= duration)
     }
+}
+
+/// Returns whether the node has announced a restart, and its heartbeats have not timed out since.
+fn is_about_to_restart(status: &NodeStatus) -> bool {
+    status.state == NodeState::Ready && status.departure == Some(Departure::Restart)
 }

@@ -114,6 +114,9 @@ impl LeaderState {
         };
         let answer = |(id, pending)| {
             let outcome = match pending {
+                PendingRead::Read(ControlRequest::ListProblems { since }, actor) => {
+                    self.problems.list(tables, actor.as_ref(), since, self.now).map(Answer::Control)
+                }
                 PendingRead::Read(mut request, actor) => access::authorize(tables, actor.as_ref(), &mut request)
                     .and_then(|rights| Ok(Answer::Control(access::filter(tables, rights, reader.read(&request)?)))),
                 PendingRead::Ready(answer) => Ok(answer),

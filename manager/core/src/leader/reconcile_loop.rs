@@ -194,12 +194,13 @@ impl LeaderState {
             }
             self.protection.on_change(&change);
             self.traffic.on_change(&change, self.pending_state.tables(), self.now);
+            self.problems.on_change(&change, self.pending_state.tables(), self.now);
             self.dirty.mark(&change, self.pending_state.tables());
         }
     }
 
     /// Executes a plan, splitting it into log entries of bounded size.
-    fn perform(&mut self, raft_node: &mut RaftNode, plan: Plan) -> Result<(), LeadershipLost> {
+    pub(super) fn perform(&mut self, raft_node: &mut RaftNode, plan: Plan) -> Result<(), LeadershipLost> {
         self.effort += plan.steps.len() * STEP_WORK;
         for step in plan.steps {
             let timed_out = if let Step::SetNodeState { node, .. } = &step { Some(*node) } else { None };
@@ -208,6 +209,7 @@ impl LeaderState {
                 self.closed_sessions.extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
                 self.fault_reports.remove(node);
                 self.clock_offsets.remove(node);
+                self.problems.on_report(node, None);
                 self.update_suspects();
                 let until = self.leases.until(node);
                 self.pending_state.change(node, |node| node.status.leased_until = until);

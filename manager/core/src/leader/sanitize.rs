@@ -4,12 +4,13 @@
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, NodeDescription, NodeId, PathFaults, ResourceReservations, Task, TaskStatus,
+    AttachmentId, AttachmentSpec, HealthReport, NodeDescription, NodeId, PathFaults, ResourceReservations, Task,
+    TaskStatus, Timestamp, Workload,
 };
 
 use crate::limits::{
-    ADDRESSES_PER_PORT, ATTACHMENT_BYTES_PER_NODE, ATTACHMENT_NAMES_MAX, ATTACHMENTS_PER_NODE, NODE_MEMORY_MAX,
-    NODE_NANO_CPUS_MAX, ROUTED_PORTS_MAX, ROUTES_PER_NODE, STATUS_TEXT_BYTES, TAKEN_PORTS_PER_NODE,
+    ADDRESSES_PER_PORT, ATTACHMENT_BYTES_PER_NODE, ATTACHMENT_NAMES_MAX, ATTACHMENTS_PER_NODE, HEALTH_ENTRIES_MAX,
+    NODE_MEMORY_MAX, NODE_NANO_CPUS_MAX, ROUTED_PORTS_MAX, ROUTES_PER_NODE, STATUS_TEXT_BYTES, TAKEN_PORTS_PER_NODE,
 };
 use crate::store::Tables;
 
@@ -65,6 +66,26 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
         tunnel_filtered,
         ports_in_use,
     }
+}
+
+/// Limits the lists and the texts of a health report, and its times to the past.
+pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
+    report.filling_disks.truncate(HEALTH_ENTRIES_MAX);
+    report.out_of_memory.truncate(HEALTH_ENTRIES_MAX);
+    report.near_memory_limit.truncate(HEALTH_ENTRIES_MAX);
+    report.throttled.truncate(HEALTH_ENTRIES_MAX);
+    report.failing_routes.truncate(HEALTH_ENTRIES_MAX);
+    report.out_of_memory.iter_mut().for_each(|kills| kills.last_at = kills.last_at.min(now));
+    let limited = report.near_memory_limit.iter_mut().chain(&mut report.throttled).map(|(workload, _)| workload);
+    let workloads = report.out_of_memory.iter_mut().map(|kills| &mut kills.workload).chain(limited);
+    let names =
+        workloads.filter_map(|workload| if let Workload::Container(name) = workload { Some(name) } else { None });
+    let paths = report.filling_disks.iter_mut().map(|disk| &mut disk.path);
+    let routes = report.failing_routes.iter_mut().flat_map(|route| [&mut route.service, &mut route.url]);
+    for text in names.chain(paths).chain(routes).chain(&mut report.proxy_error) {
+        text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
+    }
+    report
 }
 
 /// Limits a node's standalone attachments by count and by the total size of their names.

@@ -38,6 +38,7 @@ impl LeaderState {
         self.clock_offsets.remove(node);
         self.update_suspects();
         self.cache.volumes.forget(node);
+        self.problems.on_report(node, None);
         self.traffic.on_session(self.now);
         self.distribution.open(node, session, &description);
         let (now, format_version) = (self.now, description.format_version);
@@ -201,6 +202,7 @@ impl LeaderState {
         self.distribution.close(node, session);
         if self.dispatcher.is_open(node, session) {
             self.dispatcher.ended(node, session);
+            self.problems.on_report(node, None);
             self.cache.volumes.forget(node);
             self.fault_reports.remove(node);
             self.clock_offsets.remove(node);

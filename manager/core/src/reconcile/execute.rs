@@ -1,9 +1,9 @@
 //! Applies plan steps to the leader's pending state.
 
 use shoal_proto::model::{
-    Cluster, CronState, FAILOVER_AFTER, GenericResources, Home, Meta, Move, NextRootCa, Node, NodeId, NodeState,
-    RootCa, Service, ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason, UpdateStatus,
-    Version, VolumeRecord,
+    Cluster, CronState, Departure, FAILOVER_AFTER, GenericResources, Home, Meta, Move, NextRootCa, Node, NodeId,
+    NodeState, RootCa, Service, ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason,
+    UpdateStatus, Version, VolumeRecord,
 };
 
 use super::{scale, scheduler};
@@ -67,6 +67,8 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         }),
         Step::SetProtection(record) => pending.put(*record),
         Step::DeleteProtection { id } => pending.remove(ObjectKey::Protection(id)),
+        Step::SetProblemRecord(record) => pending.put(*record),
+        Step::DeleteProblemRecord { id } => pending.remove(ObjectKey::ProblemRecord(id)),
         Step::EnableVolumeRecords => pending.change_cluster(|cluster| cluster.has_volume_records = true),
         Step::SetVolumesRecorded { node } => pending.change(node, |node| node.has_recorded_volumes = true),
         Step::Release { volume, task } => pending.change(volume, |volume| drop(volume.users.remove(&task))),
@@ -123,7 +125,8 @@ fn set_state(node: &mut Node, state: NodeState, message: &str, now: Timestamp) {
         node.status.since = now;
     }
     node.status.state = state;
-    node.status.departure = None;
+    // A shutdown is over by now. What remains, until the node's next session, is that its absence was announced.
+    node.status.departure = node.status.departure.and(Some(Departure::Restart));
     message.clone_into(&mut node.status.message);
 }
 

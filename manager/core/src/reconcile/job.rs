@@ -69,7 +69,7 @@ pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
 
 /// Returns the outcome of an execution, or `None` if it is still running. Call this after the restart reconciler has
 /// handled failures.
-pub(super) fn outcome(tables: &Tables, service: &Service, run: Version) -> Option<RunOutcome> {
+pub(crate) fn outcome(tables: &Tables, service: &Service, run: Version) -> Option<RunOutcome> {
     let progress = Progress::compute(tables, service, run);
     let is_over = progress.running == 0
         && match service.spec.mode {

@@ -1,0 +1,59 @@
+//! Feeds the controller of problems with health reports and the analysis of node losses, and performs its steps.
+
+use shoal_proto::model::{HealthReport, NodeId, NodeState};
+
+use super::{LeaderState, LeadershipLost, sanitize};
+use crate::dry_run::{Budget, FailureAnalysis};
+use crate::limits::{DRY_RUN_TIMEOUT, PROBLEM_WORK_PER_TICK, SURVIVAL_TASKS_MAX};
+use crate::plan::Plan;
+use crate::raft::RaftNode;
+use crate::reconcile::membership::MembersView;
+use crate::{Output, SessionId};
+
+impl LeaderState {
+    /// Handles a worker's report of the conditions on its host.
+    pub(crate) fn health(&mut self, node: NodeId, session: SessionId, report: HealthReport) -> Option<Output> {
+        let rejection = self.heartbeat(node, session);
+        if rejection.is_none() {
+            self.problems.on_report(node, Some(sanitize::health(report, self.now)));
+        }
+        rejection
+    }
+
+    /// Records the events that the last changes have completed and, once per tick, evaluates problems.
+    pub(super) fn advance_problems(
+        &mut self,
+        raft: &mut RaftNode,
+        members: &MembersView,
+    ) -> Result<(), LeadershipLost> {
+        let mut steps = self.problems.take_events(self.pending_state.tables(), &mut self.random, self.now);
+        if std::mem::take(&mut self.problems_due) {
+            self.analyze_survival(members);
+            steps.extend(self.problems.advance(self.pending_state.tables(), members, &mut self.random, self.now));
+        }
+        self.perform(raft, Plan { steps, wake: None })
+    }
+
+    fn analyze_survival(&mut self, members: &MembersView) {
+        if let Some((mut analysis, deadline)) = self.survival.take() {
+            if analysis.advance(&self.cache, members, &mut Budget(PROBLEM_WORK_PER_TICK as u64)) || self.now >= deadline
+            {
+                self.problems.on_survival(Some(analysis.finish(members)));
+            } else {
+                self.survival = Some((analysis, deadline));
+            }
+            return;
+        }
+        let tables = self.pending_state.tables();
+        let is_due = self.problems.survival_at.take_if(|at| self.now >= *at).is_some();
+        // A lost node has its own problem, and its return or removal asks for another analysis.
+        if !is_due || tables.nodes().any(|node| node.status.state != NodeState::Ready) {
+            return;
+        }
+        if tables.nodes().nth(1).is_none() || tables.task_count() > SURVIVAL_TASKS_MAX {
+            return self.problems.on_survival(None);
+        }
+        let analysis = FailureAnalysis::new(self.sandbox(), "").ok();
+        self.survival = analysis.map(|analysis| (analysis, self.now + DRY_RUN_TIMEOUT));
+    }
+}

@@ -1,0 +1,24 @@
+//! Finds the swarm's problems, and keeps their records. internals/problems.md has the design.
+//!
+//! `controller` chooses the subjects to evaluate. The modules that are named after subjects have the rules, which
+//! describe the present state of one subject. `tracker` decides from their findings when a record begins and ends.
+//! What is announced follows from the records alone, and is left to `alerts`.
+
+mod check;
+pub(crate) mod controller;
+mod data;
+mod events;
+mod nodes;
+mod releases;
+mod routes;
+mod services;
+mod slots;
+mod swarm;
+mod tracker;
+mod views;
+mod workloads;
+
+pub use services::last_run;
+pub use slots::is_restarted;
+pub use swarm::without_leader;
+pub use views::stored_views;

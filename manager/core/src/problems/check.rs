@@ -1,0 +1,199 @@
+//! What the rules work with: subjects, observations and findings, and each rule's severity and delay.
+
+use std::time::Duration;
+
+use shoal_collections::SortedMap;
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    AlertChannelId, HealthReport, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId, Severity, SubjectKind,
+    Timestamp,
+};
+
+use crate::limits::{PROBLEM_TEXT_BYTES, PROBLEM_TITLE_BYTES};
+use crate::store::Tables;
+
+/// What is evaluated as a whole. A cause sorts before its effects.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Node(NodeId),
+    Service(ServiceId),
+    Swarm,
+    Stack(String),
+    Container(NodeId, String),
+    /// The volumes and copies of the service with this name, which they may outlive.
+    Data(String),
+    /// A route's URL, or a host for its certificate.
+    Route(String),
+    Channel(AlertChannelId),
+}
+
+impl Subject {
+    pub(super) fn of(subject: &ProblemSubject) -> Option<Self> {
+        let id = &subject.id;
+        Some(match subject.kind {
+            SubjectKind::Node => Self::Node(id.parse().ok()?),
+            SubjectKind::Service => Self::Service(id.parse().ok()?),
+            SubjectKind::Swarm => Self::Swarm,
+            SubjectKind::Stack => Self::Stack(id.clone()),
+            SubjectKind::Container => {
+                let (node, name) = id.split_once('/')?;
+                Self::Container(node.parse().ok()?, name.to_owned())
+            }
+            SubjectKind::Volume => Self::Data(id.clone()),
+            SubjectKind::Route => Self::Route(id.clone()),
+            SubjectKind::Channel => Self::Channel(id.parse().ok()?),
+            SubjectKind::Unknown => return None,
+        })
+    }
+}
+
+/// A subject and a [`family`] of rules. It has at most one open record.
+pub(super) type Key = (Subject, Rule);
+
+/// The family of the rules about a service's tasks and releases.
+pub(super) const AVAILABILITY: Rule = Rule::OutOfMemory;
+
+/// Returns the most telling of the rules that describe symptoms of the same trouble.
+pub(super) fn family(rule: Rule) -> Rule {
+    if (Rule::OutOfMemory..=Rule::JobFailed).contains(&rule) {
+        AVAILABILITY
+    } else if rule == Rule::DiskFillingUp {
+        Rule::DiskFull
+    } else if rule == Rule::RouteCertificateProblem {
+        Rule::RouteCertificateExpiring
+    } else {
+        rule
+    }
+}
+
+/// Returns a rule's usual severity, and the minutes for which its condition must last.
+fn defaults(rule: Rule) -> (Severity, u64) {
+    use Severity::{Critical, Info, Warning};
+    match rule {
+        Rule::VolumeLeftBehind => (Critical, 0),
+        Rule::NoLeader | Rule::NodeDown | Rule::ManagerUnreachable | Rule::DiskFull | Rule::NoRunningTask => {
+            (Critical, 1)
+        }
+        Rule::ProxyDown | Rule::DataCopyProblem => (Critical, 2),
+        Rule::RouteCertificateExpiring => (Critical, 5),
+        Rule::CrashLoop | Rule::JobFailed | Rule::ReleaseFailed | Rule::UpdateStuck | Rule::Failover => (Warning, 0),
+        Rule::OutOfMemory => (Warning, 1),
+        Rule::UpdatePaused => (Warning, 2),
+        Rule::QuorumAtRisk | Rule::NodeFault | Rule::TasksPending | Rule::MemoryNearLimit => (Warning, 5),
+        Rule::RouteErrors | Rule::ChannelFailing => (Warning, 5),
+        Rule::ReplicasShort => (Warning, 10),
+        Rule::RootCertificateExpiring | Rule::NodeCertificateExpiring => (Warning, 15),
+        Rule::NodePressure | Rule::RouteCertificateProblem => (Warning, 15),
+        Rule::DiskFillingUp => (Warning, 30),
+        Rule::Release | Rule::Unknown => (Info, 0),
+        Rule::CpuThrottled => (Info, 15),
+        Rule::WouldNotSurviveNodeLoss => (Info, 30),
+        Rule::MixedVersions => (Info, 60),
+    }
+}
+
+/// What the leader knows besides the store.
+#[derive(Debug, Default)]
+pub(super) struct Observations {
+    /// The last report of each open session.
+    pub(super) reports: SortedMap<NodeId, HealthReport>,
+    pub(super) voters: usize,
+    /// Since when each voter has been unreachable.
+    pub(super) unreachable: SortedMap<NodeId, Timestamp>,
+    /// The services that would lack tasks after the loss of a node, with that node's name. `None` until it is analyzed.
+    pub(super) fragile: Option<SortedMap<ServiceId, String>>,
+    /// Releases that failed earlier are from before the upgrade to format version 14.
+    pub(super) recording_since: Timestamp,
+}
+
+/// A condition that holds now.
+#[derive(Debug)]
+pub(super) struct Finding {
+    /// `since` is the present, unless the store tells when the condition began.
+    pub(super) problem: Problem,
+    pub(super) delay: Duration,
+    /// Until then the condition is expected, whatever the swarm's alert delay.
+    pub(super) expected_until: Timestamp,
+    /// The problem that explains this one, if it is open.
+    pub(super) cause: Option<Key>,
+}
+
+impl Finding {
+    pub(super) fn add_texts(&mut self, cause: &str, fix: &str) {
+        self.problem.cause = one_line(&format!("{} {cause}", self.problem.cause), PROBLEM_TEXT_BYTES);
+        self.problem.fix = one_line(&format!("{} {fix}", self.problem.fix), PROBLEM_TEXT_BYTES);
+    }
+}
+
+/// The evaluation of one subject.
+pub(super) struct Check<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) observed: &'a Observations,
+    pub(super) now: Timestamp,
+    /// The subject of the next findings. It stays `None` if the object has been removed.
+    pub(super) subject: Option<ProblemSubject>,
+    /// Of several in one family, the first counts.
+    pub(super) findings: Vec<Finding>,
+    /// The rules for which evidence is missing.
+    pub(super) unknown: Vec<Rule>,
+    /// Time alone can bring a finding.
+    pub(super) depends_on_time: bool,
+    /// The objects that were examined.
+    pub(super) work: usize,
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn add(&mut self, rule: Rule, title: &str, cause: &str, fix: &str) -> &mut Finding {
+        let problem = problem(rule, self.subject.clone().unwrap_or_default(), self.now, [title, cause, fix]);
+        let delay = Duration::from_mins(defaults(rule).1);
+        let index = self.findings.len();
+        self.findings.push(Finding { problem, delay, expected_until: Timestamp::default(), cause: None });
+        &mut self.findings[index]
+    }
+
+    /// Returns a node's report. If that is missing although the node can send one, these rules are unknown.
+    pub(super) fn report(&mut self, node: NodeId, rules: &[Rule]) -> Option<&'a HealthReport> {
+        let report = self.observed.reports.get(&node);
+        let can_report = self.tables.node(node).is_some_and(|it| it.description.format_version >= FormatVersion::V14);
+        if report.is_none() && can_report {
+            self.unknown.extend(rules);
+        }
+        report
+    }
+}
+
+/// Creates a problem from its title, cause and fix. A long text loses its end, so advice that gives up data goes last.
+pub(super) fn problem(rule: Rule, subject: ProblemSubject, since: Timestamp, texts: [&str; 3]) -> Problem {
+    let [title, cause, fix] = texts;
+    Problem {
+        rule,
+        subject,
+        severity: defaults(rule).0,
+        since,
+        title: one_line(title, PROBLEM_TITLE_BYTES),
+        cause: one_line(cause, PROBLEM_TEXT_BYTES),
+        fix: one_line(fix, PROBLEM_TEXT_BYTES),
+        caused_by: None,
+    }
+}
+
+fn one_line(text: &str, bytes_max: usize) -> String {
+    let ending = if text.len() > bytes_max { "..." } else { "" };
+    let kept = &text[..text.floor_char_boundary(bytes_max - ending.len())];
+    kept.trim_end().replace(char::is_control, " ") + ending
+}
+
+/// Describes a subject that belongs to no stack.
+pub(super) fn subject(kind: SubjectKind, id: &dyn ToString, name: &str) -> ProblemSubject {
+    ProblemSubject { kind, id: id.to_string(), name: one_line(name, PROBLEM_TITLE_BYTES), ..ProblemSubject::default() }
+}
+
+pub(super) fn service_subject(service: &Service) -> ProblemSubject {
+    let name = &service.spec.name;
+    let stack = service.spec.stack().map(str::to_owned);
+    ProblemSubject { stack, service: name.clone(), ..subject(SubjectKind::Service, &service.id, name) }
+}
+
+pub(super) fn stack_subject(stack: &str) -> ProblemSubject {
+    ProblemSubject { stack: Some(stack.to_owned()), ..subject(SubjectKind::Stack, &stack, stack) }
+}

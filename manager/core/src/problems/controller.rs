@@ -1,0 +1,264 @@
+//! Chooses the subjects to evaluate: those that a change or a report concerns, and in a slow pass those that depend on
+//! time. It evaluates them in batches, and writes only between batches, so that causes and effects are seen together.
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Actor, Announced, ControlError, ControlReply, ControlRequest, HealthReport, Node, NodeId, ProblemEnd, ServiceId,
+    Survival, Timestamp, Workload,
+};
+
+use super::check::{Check, Observations, Subject};
+use super::tracker::{self, Tracker};
+use super::{data, events, nodes, releases, routes, services, swarm, views, workloads};
+use crate::access;
+use crate::limits::{PROBLEM_PERIOD, PROBLEM_SLOW_PERIOD, PROBLEM_WORK, PROBLEM_WORK_PER_TICK, SURVIVAL_DELAY};
+use crate::plan::Step;
+use crate::random::Random;
+use crate::reconcile::membership::MembersView;
+use crate::store::{Change, Difference, Tables};
+use crate::versions::can_store;
+
+/// The leader's memory about problems.
+#[derive(Debug)]
+pub(crate) struct Controller {
+    observed: Observations,
+    tracker: Tracker,
+    dirty: SortedSet<Subject>,
+    /// The subjects of the next slow pass, besides those that have a problem.
+    timed: SortedSet<Subject>,
+    /// The rest of the batch in progress, and the work that it has taken.
+    batch: SortedSet<Subject>,
+    work: usize,
+    batch_at: Timestamp,
+    slow_pass_at: Timestamp,
+    events: Vec<events::Event>,
+    /// When the loss of each node should be simulated again.
+    pub(crate) survival_at: Option<Timestamp>,
+}
+
+impl Controller {
+    pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
+        let recording_since = tables.problem_records().map(|record| record.meta.created_at).fold(now, Ord::min);
+        let mut dirty: SortedSet<Subject> = [Subject::Swarm].into();
+        dirty.extend(tables.nodes().map(|node| Subject::Node(node.id)));
+        dirty.extend(tables.services().map(|service| Subject::Service(service.id)));
+        dirty.extend(tables.routed_hosts().map(|host| Subject::Route(host.clone())));
+        dirty.extend(tables.alert_channels().map(|channel| Subject::Channel(channel.id)));
+        dirty.extend(tables.protections().map(|record| data_of(&record.service)));
+        let failed = tables.revisions().filter(|revision| revision.failure.is_some());
+        dirty.extend(failed.map(|revision| Subject::Stack(revision.stack.clone())));
+        let left = tables.volume_records().filter(|record| record.is_left_behind());
+        dirty.extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
+        Self {
+            observed: Observations { recording_since, ..Observations::default() },
+            tracker: Tracker::new(tables, now),
+            dirty,
+            timed: SortedSet::new(),
+            batch: SortedSet::new(),
+            work: 0,
+            batch_at: now,
+            slow_pass_at: now,
+            events: Vec::new(),
+            survival_at: Some(now + SURVIVAL_DELAY),
+        }
+    }
+
+    /// Notes the subjects that a change concerns, and the event that it completes.
+    pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables, now: Timestamp) {
+        self.events.extend(events::of_change(tables, change, now));
+        match change {
+            Change::Task(it) => self.dirty.extend(it.id(|task| Subject::Service(task.service))),
+            Change::Node(it) => self.on_node_change(it, tables, now),
+            Change::Service(it) => {
+                self.dirty.extend(it.id(|service| Subject::Service(service.id)));
+                if it.before.as_ref().map(|it| it.spec_version) == it.after.as_ref().map(|it| it.spec_version) {
+                    return;
+                }
+                self.survival_at.get_or_insert(now + SURVIVAL_DELAY);
+                let routes = it.id(|service| service.id).and_then(|id| tables.route_spec(id));
+                self.dirty
+                    .extend(routes.iter().flat_map(|it| &it.routes).map(|route| Subject::Route(route.host.clone())));
+            }
+            Change::StackRevision(it) => {
+                let Some(stack) = it.id(|revision| revision.stack.clone()) else { return };
+                let revisions = tables.stack_revisions(&stack);
+                let failures = revisions.iter().filter_map(|revision| revision.failure.as_ref());
+                let failed = failures.filter_map(|failure| tables.service_named(&failure.service));
+                self.dirty.extend(failed.map(|service| Subject::Service(service.id)).chain([Subject::Stack(stack)]));
+            }
+            Change::Protection(it) => self.dirty.extend(it.id(|record| data_of(&record.service))),
+            Change::VolumeRecord(it) => {
+                let left = it.before.iter().chain(&it.after).filter(|record| record.is_left_behind());
+                self.dirty.extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));
+            }
+            Change::AlertChannel(it) => self.dirty.extend(it.id(|channel| Subject::Channel(channel.id))),
+            Change::Cluster(_) | Change::Certificate(_) => {
+                self.slow_pass_at = self.slow_pass_at.min(now + PROBLEM_PERIOD)
+            }
+            _ => {}
+        }
+    }
+
+    fn on_node_change(&mut self, change: &Difference<Node>, tables: &Tables, now: Timestamp) {
+        let Some(id) = change.id(|node| node.id) else { return };
+        self.dirty.extend([Subject::Node(id), Subject::Swarm]);
+        if change.after.is_none() {
+            self.on_report(id, None);
+        }
+        let role = |node: &Node| (node.status.state, node.spec.clone());
+        if change.before.as_deref().map(role) != change.after.as_deref().map(role) {
+            self.dirty.extend(tables.node_tasks(id).map(|task| Subject::Service(task.service)));
+            self.slow_pass_at = now;
+            self.survival_at.get_or_insert(now + SURVIVAL_DELAY);
+        }
+    }
+
+    /// Replaces a node's report. `None` says that its session has ended.
+    pub(crate) fn on_report(&mut self, node: NodeId, report: Option<HealthReport>) {
+        let before = self.observed.reports.remove(&node);
+        if before.is_none() && report.is_some() {
+            // Open problems may have waited for this report.
+            self.slow_pass_at = self.batch_at;
+        }
+        self.dirty.insert(Subject::Node(node));
+        for report in before.iter().chain(&report) {
+            let limited = report.near_memory_limit.iter().chain(&report.throttled).map(|(workload, _)| workload);
+            let workloads = report.out_of_memory.iter().map(|kills| &kills.workload).chain(limited);
+            self.dirty.extend(workloads.map(|workload| match workload {
+                Workload::Service(id) => Subject::Service(*id),
+                Workload::Container(name) => Subject::Container(node, name.clone()),
+            }));
+            self.dirty.extend(report.failing_routes.iter().map(|route| Subject::Route(route.url.clone())));
+        }
+        self.observed.reports.extend(report.map(|report| (node, report)));
+    }
+
+    /// Takes the result of the simulated loss of each node. `None` says that the swarm is not analyzed.
+    pub(crate) fn on_survival(&mut self, survival: Option<Survival>) {
+        let mut fragile: SortedMap<ServiceId, String> = SortedMap::new();
+        for domain in survival.iter().flat_map(|survival| &survival.domains) {
+            fragile.extend(domain.losses.iter().map(|loss| (loss.service, domain.name.clone())));
+        }
+        self.dirty.extend(fragile.keys().map(|id| Subject::Service(*id)));
+        self.observed.fragile = Some(fragile);
+    }
+
+    /// Returns the records of the events since the last call.
+    pub(crate) fn take_events(&mut self, tables: &Tables, random: &mut Random, now: Timestamp) -> Vec<Step> {
+        let events = std::mem::take(&mut self.events);
+        if events.is_empty() || !can_store(tables, FormatVersion::V14) {
+            return Vec::new();
+        }
+        let end = Some(ProblemEnd { at: now, is_removed: false });
+        let write = |event: events::Event| {
+            let mut record = tracker::record(tables, random.id(), event.problem, end, now);
+            if event.has_failed {
+                record.announced.extend(tables.alert_channels().map(|channel| (channel.id, Announced::End)));
+            }
+            Step::SetProblemRecord(record)
+        };
+        events.into_iter().map(write).collect()
+    }
+
+    /// Does one tick's work, and returns the writes.
+    pub(crate) fn advance(
+        &mut self,
+        tables: &Tables,
+        members: &MembersView,
+        random: &mut Random,
+        now: Timestamp,
+    ) -> Vec<Step> {
+        let mut steps = Vec::new();
+        if self.batch.is_empty() {
+            if now < self.batch_at {
+                return steps;
+            }
+            self.observe_members(tables, members, now);
+            if now >= self.slow_pass_at {
+                self.slow_pass_at = now + PROBLEM_SLOW_PERIOD;
+                self.dirty.append(&mut self.timed);
+                self.dirty.extend(self.tracker.subjects().cloned());
+                steps = tracker::trim(tables, now);
+            }
+            self.batch = std::mem::take(&mut self.dirty);
+        }
+        // A node that was lost during the batch must be known before its effects.
+        while matches!(self.dirty.first(), Some(Subject::Node(_))) {
+            self.batch.extend(self.dirty.pop_first());
+        }
+        let work_max = self.work + PROBLEM_WORK_PER_TICK;
+        while let Some(subject) = self.batch.pop_first() {
+            self.evaluate(tables, subject, now);
+            if self.work >= work_max && !self.batch.is_empty() {
+                return steps;
+            }
+        }
+        let periods = 1 + std::mem::take(&mut self.work) / PROBLEM_WORK;
+        self.batch_at = now + PROBLEM_PERIOD * u32::try_from(periods).unwrap_or(1);
+        steps.extend(self.tracker.settle(tables, random, now));
+        if !can_store(tables, FormatVersion::V14) {
+            self.observed.recording_since = now;
+            steps.clear();
+        }
+        steps
+    }
+
+    fn observe_members(&mut self, tables: &Tables, members: &MembersView, now: Timestamp) {
+        let away =
+            members.voters.iter().filter(|(_, health)| !health.reachable).filter_map(|(id, _)| tables.manager(*id));
+        let before = std::mem::take(&mut self.observed.unreachable);
+        self.observed.unreachable = away.map(|node| (node.id, before.get(&node.id).copied().unwrap_or(now))).collect();
+        if before != self.observed.unreachable || self.observed.voters != members.voters.len() {
+            self.observed.voters = members.voters.len();
+            self.dirty.extend(before.keys().chain(self.observed.unreachable.keys()).map(|id| Subject::Node(*id)));
+            self.dirty.insert(Subject::Swarm);
+        }
+    }
+
+    fn evaluate(&mut self, tables: &Tables, subject: Subject, now: Timestamp) {
+        let mut check = Check {
+            tables,
+            observed: &self.observed,
+            now,
+            subject: None,
+            findings: Vec::new(),
+            unknown: Vec::new(),
+            depends_on_time: false,
+            work: 5,
+        };
+        match &subject {
+            Subject::Node(id) => nodes::check(&mut check, *id),
+            Subject::Service(id) => services::check(&mut check, *id),
+            Subject::Swarm => swarm::check(&mut check),
+            Subject::Stack(stack) => releases::check_stack(&mut check, stack),
+            Subject::Container(node, name) => workloads::check_container(&mut check, *node, name),
+            Subject::Data(service) => data::check(&mut check, service),
+            Subject::Route(name) => routes::check(&mut check, name),
+            Subject::Channel(id) => swarm::check_channel(&mut check, *id),
+        }
+        self.work += check.work;
+        if check.depends_on_time {
+            self.timed.insert(subject.clone());
+        }
+        self.tracker.update(&subject, check);
+    }
+
+    /// Answers `ListProblems`. Without an actor it comes from the daemon's metrics, which need the effects unfolded.
+    pub(crate) fn list(
+        &self,
+        tables: &Tables,
+        actor: Option<&Actor>,
+        since: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Result<ControlReply, ControlError> {
+        let rights = access::authorize(tables, actor, &mut ControlRequest::ListProblems { since })?;
+        let all = views::list(tables, self.tracker.current(now).collect(), since, now);
+        Ok(ControlReply::Problems(if actor.is_some() { views::fold(all, rights) } else { all }))
+    }
+}
+
+/// The backups of the swarm's own state have no service.
+fn data_of(service: &str) -> Subject {
+    if service.is_empty() { Subject::Swarm } else { Subject::Data(service.to_owned()) }
+}

@@ -1,0 +1,148 @@
+//! Describes releases and failovers.
+//!
+//! An event follows from the change that completes it, and not from the state, so those from before an upgrade have none.
+
+use shoal_proto::model::{
+    Activity, Problem, Protection, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
+    SwitchCause, Timestamp, UpdateState,
+};
+use shoal_syntax::human::byte_size;
+
+use super::check::{problem, service_subject, stack_subject};
+use super::data::data_subject;
+use crate::predicates::update_state;
+use crate::store::{Change, Difference, Tables};
+
+#[derive(Debug)]
+pub(super) struct Event {
+    pub(super) problem: Problem,
+    /// A release that has failed only marks the history. It is announced as a problem.
+    pub(super) has_failed: bool,
+}
+
+pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Option<Event> {
+    match change {
+        Change::StackRevision(Difference { before, after: Some(after) })
+            if before.as_ref().is_none_or(|it| it.state.is_active()) =>
+        {
+            of_revision(tables, after)
+        }
+        Change::Service(Difference { before: Some(old), after: Some(new) }) => of_update(tables, old, new, now),
+        Change::Protection(Difference { before: Some(old), after: Some(new) }) => of_failover(tables, old, new),
+        _ => None,
+    }
+}
+
+fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
+    let outcome = match revision.state {
+        RevisionState::Succeeded => "",
+        RevisionState::Failed => ", and failed",
+        RevisionState::Reverted => ", and reverted",
+        _ => return None,
+    };
+    let describe = |entry: &RevisionEntry| match (&entry.before, &entry.after) {
+        (Some(before), Some(after)) => format!("{}: {}.", entry.name, changes(before, after)),
+        (None, Some(after)) => format!("{}: created with image {}.", entry.name, short_image(after)),
+        (_, None) => format!("{}: removed.", entry.name),
+    };
+    let lines: Vec<String> = tables.entries_of(revision.id).iter().map(|entry| describe(entry)).collect();
+    let StackRevision { stack, number, author, .. } = revision;
+    let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
+    let title = format!("Revision {number} of stack {stack} was released{by}{outcome}");
+    let problem =
+        problem(Rule::Release, stack_subject(stack), revision.meta.created_at, [&title, &lines.join(" "), ""]);
+    (!lines.is_empty()).then_some(Event { problem, has_failed: !outcome.is_empty() })
+}
+
+fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Event> {
+    let status = after.update_status.as_ref();
+    let is_reverted = status.and_then(|status| status.cause()).is_some_and(|cause| cause.reason.is_rollback());
+    // The service with the spec that was released, and with the one before it.
+    let (released, verb, has_failed) = match (update_state(before), update_state(after)) {
+        // A job has no update status.
+        _ if after.spec.mode.is_job() && before.spec.task.container != after.spec.task.container => {
+            (after, "updated", false)
+        }
+        (Some(UpdateState::Updating), Some(UpdateState::Completed)) => (after, "updated", false),
+        (Some(UpdateState::Updating), Some(UpdateState::Paused)) => (after, "updated, and the update paused", true),
+        (Some(UpdateState::Updating), Some(UpdateState::RollbackStarted)) if is_reverted => {
+            (before, "updated, and rolled back", true)
+        }
+        (Some(UpdateState::RollbackStarted), Some(UpdateState::RollbackCompleted)) if !is_reverted => {
+            (after, "rolled back", false)
+        }
+        _ => return None,
+    };
+    let spec = &released.spec;
+    let release = spec.stack().and_then(|stack| tables.active_revision(stack));
+    if release.is_some_and(|release| tables.entry_named(release.id, &spec.name).is_some()) {
+        return None;
+    }
+    let title = format!("Service {} was {verb}", spec.name);
+    let cause = format!("{}: {}.", spec.name, changes(released.previous_spec.as_ref()?, spec));
+    let since = released.update_status.as_ref().map_or(now, |status| status.started_at);
+    Some(Event { problem: problem(Rule::Release, service_subject(after), since, [&title, &cause, ""]), has_failed })
+}
+
+fn of_failover(tables: &Tables, before: &Protection, after: &Protection) -> Option<Event> {
+    let switch = before.switch.as_ref()?;
+    let outcome = after.outcomes.get(&Activity::Failover)?;
+    if outcome.failures > 0 || before.outcomes.get(&Activity::Failover) == Some(outcome) {
+        return None;
+    }
+    let name = after.subject();
+    let title = format!("{name} now runs from its standby copy");
+    let cause = format!("It {}.", outcome.message);
+    let fix = "Run `shoal backup status` to check that it gets a new standby copy.";
+    let mut event =
+        problem(Rule::Failover, data_subject(tables, &after.service, &name), outcome.at, [&title, &cause, fix]);
+    if switch.cause != SwitchCause::AutomaticFailover {
+        event.severity = Severity::Info;
+    }
+    Some(Event { problem: event, has_failed: false })
+}
+
+fn short_image(spec: &ServiceSpec) -> &str {
+    spec.task.container.image.split('@').next().unwrap_or_default()
+}
+
+/// Lists what differs. Only images and limits are quoted, because anything else may hold a secret.
+pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
+    let mut list = Vec::new();
+    type Value = fn(&ServiceSpec) -> String;
+    let quoted: [(&str, Value); 4] = [
+        ("image", |spec| short_image(spec).to_owned()),
+        ("memory limit", |spec| limit(spec.task.resources.limits.memory_bytes, byte_size)),
+        ("CPU limit", |spec| limit(spec.task.resources.limits.nano_cpus, |nanos| (nanos as f64 / 1e9).to_string())),
+        ("replicas", |spec| spec.mode.replicas().unwrap_or_default().to_string()),
+    ];
+    for (name, value) in quoted {
+        if value(before) != value(after) {
+            list.push(format!("{name} from {} to {}", value(before), value(after)));
+        }
+    }
+    let old = &before.task.container;
+    let new = &after.task.container;
+    let named = [
+        ("image digest", old.image != new.image && short_image(before) == short_image(after)),
+        ("command", old.command != new.command || old.args != new.args),
+        ("environment", old.env != new.env),
+        ("mounts", old.mounts != new.mounts),
+        ("secrets or configs", old.secrets_and_configs != new.secrets_and_configs),
+        ("health check", old.health_check != new.health_check),
+        ("placement", before.task.placement != after.task.placement),
+        ("ports", before.endpoint != after.endpoint),
+    ];
+    list.extend(named.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()));
+    if !list.is_empty() {
+        format!("changed {}", list.join(", "))
+    } else if before.task.force_update == after.task.force_update {
+        "changed other settings".to_owned()
+    } else {
+        "restarted".to_owned()
+    }
+}
+
+fn limit(value: i64, format: fn(i64) -> String) -> String {
+    if value == 0 { "none".to_owned() } else { format(value) }
+}

@@ -1,0 +1,129 @@
+//! The rules for a node.
+
+use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Rule, Severity, SubjectKind};
+
+use super::check::{Check, Key, Subject, subject};
+use super::data::recovery_advice;
+use crate::limits::PLANNED_ABSENCE;
+use crate::names::{display_name, name_list, utc};
+use crate::reconcile::liveness::heartbeat_timeout;
+use crate::store::Tables;
+use crate::volumes::{advice, records};
+
+const REPORTED: [Rule; 3] = [Rule::DiskFillingUp, Rule::NodeCertificateExpiring, Rule::ProxyDown];
+
+const FREE_SPACE: &str = "Run `shoal system df -v` on that host to see what uses the space. Limit large logs, remove \
+                          unused images, move a service to another node, or enlarge the disk.";
+
+/// Returns the problem that explains what this node fails to do, if it is lost.
+pub(super) fn loss(tables: &Tables, id: NodeId) -> Option<Key> {
+    let node = tables.node(id)?;
+    (is_away(node) && !is_retired(node)).then_some((Subject::Node(id), Rule::NodeDown))
+}
+
+fn is_away(node: &Node) -> bool {
+    matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+}
+
+/// A drained worker may be turned off. Many swarms keep their managers drained.
+fn is_retired(node: &Node) -> bool {
+    node.spec.availability == Availability::Drain && node.manager.is_none()
+}
+
+fn check_daemon(name: &str) -> String {
+    format!(
+        "Run `systemctl status shoald` on {name}, and check that TCP port 2377 is open between it and the managers."
+    )
+}
+
+pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
+    let Some(node) = check.tables.node(id) else { return };
+    let name = display_name(node);
+    check.subject = Some(subject(SubjectKind::Node, &id, &name));
+    let report = check.report(id, &REPORTED);
+    if is_away(node) {
+        check.unknown.extend([Rule::ManagerUnreachable, Rule::NodeFault, Rule::NodePressure, Rule::DiskFull]);
+        return add_loss(check, node, &name);
+    }
+    if let Some(since) = check.observed.unreachable.get(&id) {
+        // If its host is lost, the node is soon marked down. One that has returned needs a moment too.
+        let timeout = heartbeat_timeout(check.tables.cluster().map(AsRef::as_ref));
+        let title = format!("Manager {name} is unreachable");
+        let cause = "A manager that the leader cannot reach does not count towards the quorum.";
+        let finding = check.add(Rule::ManagerUnreachable, &title, cause, &check_daemon(&name));
+        finding.expected_until = node.status.since.max(*since) + timeout * 3;
+    }
+    check_status(check, node, &name);
+    if let Some(report) = report {
+        check_report(check, report, &name);
+    }
+}
+
+fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
+    let tables = check.tables;
+    let status = &node.status;
+    let state = if status.state == NodeState::Down { "down" } else { "not connected" };
+    let cause = format!("The leader receives no heartbeats from it ({}).", status.message);
+    let recovery =
+        recovery_advice(tables, tables.protections().filter(|record| record.home == Some(node.id)).collect());
+    let demote = if node.manager.is_some() { "demote it and " } else { "" };
+    let mut fix = check_daemon(name) + &recovery;
+    fix += &format!(" If it is gone for good, {demote}run `shoal node rm {}`.", node.id);
+    let lost = [node.id].into();
+    let mut data = advice::volume_list(tables, &records::service_data_on(tables, &lost));
+    data.extend(advice::path_list(tables, &lost));
+    if !data.is_empty() {
+        fix += &format!(" That abandons the data in {}.", name_list(data));
+    }
+    check.work += tables.protections().count();
+    let finding = check.add(Rule::NodeDown, &format!("Node {name} is {state}"), &cause, &fix);
+    finding.problem.since = status.since;
+    if status.departure.is_some() {
+        finding.expected_until = status.since + PLANNED_ABSENCE;
+    }
+    if is_retired(node) {
+        finding.problem.severity = Severity::Info;
+    }
+}
+
+fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
+    let pressure = node.status.pressure;
+    if pressure.disk_space {
+        let cause =
+            "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write.";
+        check.add(Rule::DiskFull, &format!("Node {name} has a full disk"), cause, FREE_SPACE);
+    }
+    let stalls = [(pressure.cpu, "CPU"), (pressure.memory, "memory"), (pressure.disk, "disk I/O")];
+    let lacking: Vec<&str> = stalls.into_iter().filter(|(is_short, _)| *is_short).map(|(_, name)| name).collect();
+    if !lacking.is_empty() {
+        let fix = if pressure.disk {
+            "Find the tasks that read and write the most with `shoal service stats`, and move them or use a faster disk."
+        } else {
+            "Give the busiest services reservations and limits, or add a node."
+        };
+        let title = format!("Node {name} is short of {}", lacking.join(" and "));
+        check.add(Rule::NodePressure, &title, "Its processes are waiting, so the scheduler prefers other nodes.", fix);
+    }
+    // During a drain, the message also has the progress.
+    if !node.status.message.is_empty() && node.spec.availability != Availability::Drain {
+        let fix = "Run `shoal doctor` on that host for a full check.";
+        check.add(Rule::NodeFault, &format!("Node {name} reports a fault"), &node.status.message, fix);
+    }
+}
+
+fn check_report(check: &mut Check<'_>, report: &HealthReport, name: &str) {
+    if let Some(disk) = report.filling_disks.first() {
+        let outlook = disk.hours_left.map(|hours| format!(", and will be full in about {} h", hours.max(1)));
+        let cause = format!("The disk of {} is {}% full{}.", disk.path, disk.used_percent, outlook.unwrap_or_default());
+        check.add(Rule::DiskFillingUp, &format!("A disk of node {name} is filling up"), &cause, FREE_SPACE);
+    }
+    if let Some(expiry) = report.certificate_expiry {
+        let title = format!("The certificate of node {name} has not been renewed");
+        let fix = "Run `journalctl -u shoald` on that host to see why the renewal fails.";
+        check.add(Rule::NodeCertificateExpiring, &title, &format!("It is valid until {}.", utc(expiry)), fix);
+    }
+    if let Some(error) = &report.proxy_error {
+        let fix = "Run `shoal route ls`. Until this is fixed, take the node out of DNS or the load balancer.";
+        check.add(Rule::ProxyDown, &format!("Node {name} does not serve routes"), error, fix);
+    }
+}

@@ -1,0 +1,250 @@
+//! The rules for a service. Those of its availability run in the order of how much they tell, and the first finding
+//! counts.
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{
+    HealthReport, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, Severity, Stage, Task,
+    TaskState, UpdateState, Workload,
+};
+use shoal_syntax::human::counted;
+
+use super::check::{AVAILABILITY, Check, Subject, service_subject};
+use super::data::shares_with_other_stack;
+use super::releases;
+use super::slots::{Slots, describe_failure, may_quote_environment};
+use super::workloads::{REPORTED, Target, is_recent};
+use crate::explain;
+use crate::limits::{CRASH_LOOP_EXITS, SLOW_START, STUCK_START, STUCK_UPDATE};
+use crate::predicates::{is_live, is_lost, update_state};
+use crate::reconcile::job;
+
+/// Returns the end of a scheduled job's last finished run, if its history has one.
+#[must_use]
+pub fn last_run(service: &Service) -> Option<RunEnd> {
+    service.cron_state.as_ref()?.runs.iter().filter_map(|run| run.end).max_by_key(|end| end.at)
+}
+
+pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
+    let tables = check.tables;
+    let Some(service) = tables.service(id) else { return };
+    check.subject = Some(service_subject(service));
+    // The client or the release that started a one-off task reports its result.
+    if service.spec.is_one_off() || service.spec.is_stopped() {
+        return;
+    }
+    check.work += tables.service_task_count(id);
+    let name = &service.spec.name;
+    let nodes: SortedSet<NodeId> = tables.service_tasks(id).filter_map(|task| task.node).collect();
+    let mut reports = Vec::new();
+    for node in nodes {
+        let rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
+        reports.extend(check.report(node, rules));
+    }
+    let target = Target { workload: Workload::Service(id), name, label: format!("Service {name}") };
+    let slots = if service.skips_tasks() { Slots::default() } else { Slots::of(tables, service, check.now) };
+    let rules = Availability { service, name, slots };
+    let has_kills = rules.check_memory(check, &target, &reports);
+    rules.check(check);
+    if let Some(finding) = check.findings.first_mut().filter(|finding| finding.cause.is_none()) {
+        if (has_kills || rules.slots.exits > 0)
+            && let Some([cause, fix]) = releases::suspected_release(tables, service, check.now)
+        {
+            finding.add_texts(&cause, &fix);
+        }
+        // An atomic release accepts early exits, and fails if they go on.
+        if let Some(release) = tables.watching_release(&service.spec).filter(|it| it.state != RevisionState::Reverting)
+        {
+            finding.expected_until = finding.expected_until.max(release.meta.created_at + STUCK_START);
+        }
+    }
+    target.check_limits(check, &reports, has_kills.then_some((Subject::Service(id), AVAILABILITY)));
+    match check.observed.fragile.as_ref().map(|fragile| fragile.get(&id)) {
+        None => check.unknown.push(Rule::WouldNotSurviveNodeLoss),
+        Some(None) => {}
+        Some(Some(node)) => {
+            let title = format!("Service {name} would not survive the loss of a node");
+            let cause = format!("If {node} fails, some of its tasks have nowhere to run.");
+            check.add(Rule::WouldNotSurviveNodeLoss, &title, &cause, "Run `shoal survive` to see why.");
+        }
+    }
+}
+
+struct Availability<'a> {
+    service: &'a Service,
+    name: &'a str,
+    slots: Slots<'a>,
+}
+
+impl Availability<'_> {
+    fn check(&self, check: &mut Check<'_>) {
+        if self.service.spec.mode.is_job() {
+            self.check_job(check);
+        } else if self.is_looping(check) {
+            let title = format!("The tasks of service {} keep exiting", self.name);
+            let cause = format!("There were {} in a short time. {}", counted(self.slots.exits, "exit"), self.failure());
+            let finding = check.add(Rule::CrashLoop, &title, &cause, &read_logs(self.name));
+            finding.problem.since = self.slots.last_exit;
+            finding.problem.severity = self.loop_severity();
+        }
+        let is_down = self.slots.running == 0 && !self.service.spec.mode.is_job();
+        if is_down && !self.slots.blocked.is_empty() {
+            self.check_tasks(check, is_down);
+        }
+        self.check_pause(check);
+        releases::check(check, self.service);
+        if check.findings.is_empty() {
+            self.check_tasks(check, is_down);
+        }
+        self.check_progress(check);
+    }
+
+    /// Several tasks that each exit once, as when their database restarts, are not a loop.
+    fn is_looping(&self, check: &Check<'_>) -> bool {
+        let Slots { exits, slot_exits, last_exit, .. } = self.slots;
+        exits >= CRASH_LOOP_EXITS
+            && slot_exits > 1
+            && is_recent(check, last_exit)
+            && !releases::has_proven(check.tables, self.service, last_exit)
+    }
+
+    fn loop_severity(&self) -> Severity {
+        if self.slots.has_steady_task { Severity::Warning } else { Severity::Critical }
+    }
+
+    fn failure(&self) -> String {
+        self.slots.last_failed().map(describe_failure).unwrap_or_default()
+    }
+
+    /// The tasks show the kills of their main process at once. The nodes' reports also have those of its children.
+    fn check_memory(&self, check: &mut Check<'_>, target: &Target<'_>, reports: &[&HealthReport]) -> bool {
+        let is_killed = |task: &Task| task.status.exit.is_some_and(|exit| exit.oom_killed);
+        let killed = self.slots.failed.iter().filter(|task| is_killed(task));
+        let stored = killed.map(|task| (task.status.timestamp, task.spec.resources.limits.memory_bytes.unsigned_abs()));
+        let updated_at = self.service.update_status.as_ref().map(|status| status.started_at).unwrap_or_default();
+        let reported = reports.iter().filter_map(|report| target.kills(report)).filter(|(at, _)| *at >= updated_at);
+        let Some((at, limit)) = stored.chain(reported).max() else { return false };
+        if !(is_recent(check, at) || self.is_looping(check) && self.slots.last_failed().is_some_and(is_killed)) {
+            return false;
+        }
+        let finding = target.add_kills(check, at, limit);
+        if self.slots.slot_exits > 1 && !self.service.spec.mode.is_job() {
+            finding.problem.severity = self.loop_severity();
+        }
+        true
+    }
+
+    fn check_job(&self, check: &mut Check<'_>) {
+        let Self { service, name, .. } = *self;
+        let outcome = match (&service.cron_state, service.job_iteration) {
+            (None, Some(run)) => job::outcome(check.tables, service, run),
+            _ => last_run(service).map(|end| end.outcome),
+        };
+        let mut tasks = check.tables.service_tasks(service.id);
+        let (title, cause) = match outcome {
+            Some(RunOutcome::Failed) => (format!("The last run of job {name} failed"), self.failure()),
+            Some(RunOutcome::Replaced) => {
+                (format!("The last run of job {name} did not finish"), "The next run replaced it.".to_owned())
+            }
+            _ if tasks.any(|task| is_live(task) && !task.status.state.is_terminal() && task.failures > 1) => {
+                (format!("The tasks of job {name} keep failing"), self.failure())
+            }
+            // A run in progress does not hide the previous failure.
+            None if service.active_iterations().next().is_some() => return check.unknown.push(Rule::JobFailed),
+            None | Some(RunOutcome::Complete) => return,
+        };
+        let fix = format!("{} `shoal service update --force {name}` runs the job again.", read_logs(name));
+        let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);
+        check.add(Rule::JobFailed, &title, &cause, &fix).problem.since = since;
+    }
+
+    fn check_tasks(&self, check: &mut Check<'_>, is_down: bool) {
+        let Self { service, name, slots } = self;
+        let is_job = service.spec.mode.is_job();
+        let is_unplaced = |task: &Task| task.status.state <= TaskState::Pending;
+        let blocked = slots.blocked.iter().filter(|(task, _)| !is_job || is_unplaced(task));
+        // What no lost node explains comes first.
+        let worst = blocked.min_by_key(|(task, lost)| (lost.is_some(), !is_unplaced(task), task.status.timestamp));
+        let slowest = slots.starting.iter().copied().min_by_key(|task| task.status.timestamp);
+        check.depends_on_time |= slowest.is_some();
+        let task = match (worst, slowest) {
+            (Some((task, _)), _) => *task,
+            (None, Some(task)) if !is_job && check.now.since(task.status.timestamp) >= SLOW_START => task,
+            (None, _) => return,
+        };
+        let (rule, title) = if is_down {
+            (Rule::NoRunningTask, format!("Service {name} has no running task"))
+        } else if is_unplaced(task) {
+            (Rule::TasksPending, format!("Service {name} has tasks that cannot be placed"))
+        } else {
+            let wanted = counted(explain::status(check.tables, service).desired.max(slots.running as u64 + 1), "task");
+            (Rule::ReplicasShort, format!("Service {name} has {} of {wanted} running", slots.running))
+        };
+        let (cause, fix) = self.explain(check, task);
+        let since = if is_lost(check.tables, task) { check.now } else { task.status.timestamp };
+        let finding = check.add(rule, &title, &cause, &fix);
+        finding.problem.since = since;
+        match worst {
+            Some((_, lost)) => finding.cause.clone_from(lost),
+            None => finding.expected_until = since + STUCK_START,
+        }
+    }
+
+    /// Returns the cause and the fix for a task that does not run.
+    fn explain(&self, check: &mut Check<'_>, task: &Task) -> (String, String) {
+        let tables = check.tables;
+        let details = format!("Run `shoal explain {}`.", self.name);
+        if task.status.state == TaskState::Pending {
+            check.work += tables.nodes().count();
+        }
+        let found = explain::task(tables, task, check.now);
+        let is_quotable = match found.stage {
+            Stage::Allocation | Stage::Lost => true,
+            Stage::Placement => !shares_with_other_stack(tables, self.name),
+            Stage::Start => task.failures == 0 && !may_quote_environment(task),
+            // These quote the error of a task that has run.
+            Stage::Held | Stage::Running | Stage::Stopping | Stage::Ended => false,
+        };
+        if is_quotable {
+            let fix =
+                if found.remedy.is_empty() { details } else { format!("{details} It suggests: {}.", found.remedy) };
+            (found.reason, fix)
+        } else if found.stage != Stage::Placement && !self.slots.failed.is_empty() {
+            (self.failure(), read_logs(self.name))
+        } else {
+            ("A task is waiting to start.".to_owned(), details)
+        }
+    }
+
+    fn check_pause(&self, check: &mut Check<'_>) {
+        let name = self.name;
+        let kind = match update_state(self.service) {
+            Some(UpdateState::Paused) => "update",
+            Some(UpdateState::RollbackPaused) => "rollback",
+            _ => return,
+        };
+        let cause = format!("New tasks failed. {}", self.failure());
+        let fix = format!("{} Then fix the service, or run `shoal service rollback {name}`.", read_logs(name));
+        check.add(Rule::UpdatePaused, &format!("The {kind} of service {name} is paused"), &cause, &fix);
+    }
+
+    fn check_progress(&self, check: &mut Check<'_>) {
+        let Self { service, name, .. } = *self;
+        let Some(status) = &service.update_status else { return };
+        if !service.is_changing_tasks() || service.is_held {
+            return;
+        }
+        check.depends_on_time = true;
+        let config = if status.state == UpdateState::Updating { &service.spec.update } else { &service.spec.rollback };
+        let created = check.tables.service_tasks(service.id).map(|task| task.meta.created_at);
+        let progressed_at = created.fold(status.started_at, Ord::max);
+        if check.now >= progressed_at + config.delay + config.monitor + STUCK_UPDATE {
+            let title = format!("The update or rollback of service {name} is stuck");
+            let cause = "It has created no task for 30 minutes.";
+            check.add(Rule::UpdateStuck, &title, cause, &format!("Run `shoal explain {name}`."));
+        }
+    }
+}
+
+fn read_logs(name: &str) -> String {
+    format!("Run `shoal service ps --no-trunc {name}` and `shoal service logs {name}`.")
+}

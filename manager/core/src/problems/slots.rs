@@ -1,0 +1,129 @@
+//! Sums up a service's slots: which run, which wait, and how often their tasks have exited.
+//!
+//! It reads only the stored tasks, so a new leader reaches the same result.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{RestartCondition, Service, Task, TaskState, Timestamp};
+
+use super::check::Key;
+use super::nodes::loss;
+use crate::limits::{BACKOFF_RESET_AFTER, CRASH_LOOP_WINDOW};
+use crate::predicates::{has_failed, has_run_for, is_current, is_live, is_lost, is_stopping, must_evacuate};
+use crate::store::{Slot, Tables};
+use crate::volumes::protected::switch_of;
+
+/// Returns whether the task has ended on its own, in a way for which its restart policy replaces it.
+#[must_use]
+pub fn is_restarted(task: &Task) -> bool {
+    has_failed(task) && task.spec.restart.condition != RestartCondition::None
+}
+
+#[derive(Default)]
+pub(super) struct Slots<'a> {
+    pub(super) running: usize,
+    /// Some slot runs a task that is not merely between two crashes.
+    pub(super) has_steady_task: bool,
+    /// The tasks that should run and do not, each with the loss of a node that explains it.
+    pub(super) blocked: Vec<(&'a Task, Option<Key>)>,
+    /// The tasks that are starting without any sign of trouble.
+    pub(super) starting: Vec<&'a Task>,
+    /// The recent exits of tasks with the current spec, in all slots and in the worst one.
+    pub(super) exits: usize,
+    pub(super) slot_exits: usize,
+    pub(super) last_exit: Timestamp,
+    /// The tasks with the current spec that have failed, at any time.
+    pub(super) failed: Vec<&'a Task>,
+}
+
+impl<'a> Slots<'a> {
+    pub(super) fn of(tables: &'a Tables, service: &Service, now: Timestamp) -> Self {
+        let mut slots = Self::default();
+        for (slot, tasks) in tables.service_slots(service.id) {
+            // A replacement is withdrawn if the task's node returns.
+            let Some(newest) = tasks.iter().rfind(|task| is_live(task)).or(tasks.last()).copied() else { continue };
+            if newest.desired == TaskState::Remove || matches!(slot, Slot::Node(node) if must_evacuate(tables, node)) {
+                continue;
+            }
+            let exits = slots.count_exits(tables, service, &tasks, now);
+            let runs =
+                |task: &&&Arc<Task>| task.status.effective_state() == TaskState::Running && !is_lost(tables, task);
+            let running = tasks.iter().find(runs);
+            if let Some(task) = running {
+                slots.running += 1;
+                slots.has_steady_task |= exits == 0 || has_run_for(task, BACKOFF_RESET_AFTER, now);
+            }
+            let holds_up_update = service.is_updating() && newest.status.state <= TaskState::Pending;
+            if running.is_none() || holds_up_update {
+                slots.add_missing(tables, service, newest, &tasks);
+            }
+        }
+        slots
+    }
+
+    fn count_exits(&mut self, tables: &Tables, service: &Service, tasks: &[&'a Arc<Task>], now: Timestamp) -> usize {
+        let mut exits = 0;
+        for task in tasks.iter().copied() {
+            if !has_failed(task) || is_lost(tables, task) || !is_current(tables, service, task) {
+                continue;
+            }
+            self.failed.push(task);
+            if is_restarted(task) && now.since(task.status.timestamp) < CRASH_LOOP_WINDOW {
+                exits += 1;
+                self.last_exit = self.last_exit.max(task.status.timestamp);
+            }
+        }
+        // The task history may be short. A replacement is created at the exit, and then waits for its restart delay.
+        if let Some(next) = tasks.last().filter(|task| task.failures > 0 && is_live(task)) {
+            let exit = if next.desired == TaskState::Ready { now } else { next.meta.created_at };
+            if now.since(exit) < CRASH_LOOP_WINDOW && is_current(tables, service, next) {
+                exits = exits.max(next.failures as usize);
+                self.last_exit = self.last_exit.max(exit);
+            }
+        }
+        self.exits += exits;
+        self.slot_exits = self.slot_exits.max(exits);
+        exits
+    }
+
+    fn add_missing(&mut self, tables: &Tables, service: &Service, task: &'a Task, tasks: &[&Arc<Task>]) {
+        let is_moving = tables.move_holding(task).is_some_and(|object| !object.phase.is_outcome());
+        let has_ended_for_good = has_failed(task) && is_current(tables, service, task);
+        if !(is_live(task) || has_ended_for_good) || task.status.state == TaskState::Complete && !has_failed(task) {
+            return;
+        }
+        if is_moving || switch_of(tables, &task.service_name, task.slot).is_some() {
+            return;
+        }
+        let mut placed = tasks.iter().filter(|it| it.node.is_some());
+        let last_started = placed.rfind(|it| it.status.state >= TaskState::Running || is_lost(tables, it));
+        let has_crashed = last_started.is_some_and(|it| has_failed(it) && it.spec_version == task.spec_version);
+        let is_obstructed = !task.status.error.is_empty() && !tasks.iter().any(|other| is_stopping(tables, other));
+        if has_crashed || has_ended_for_good || is_obstructed || task.failures > 0 || is_lost(tables, task) {
+            self.blocked.push((task, last_started.and_then(|it| loss(tables, it.node?))));
+        } else if !service.is_held {
+            self.starting.push(task);
+        }
+    }
+
+    pub(super) fn last_failed(&self) -> Option<&'a Task> {
+        self.failed.iter().copied().max_by_key(|task| task.status.timestamp)
+    }
+}
+
+/// Says how a task failed. The error of one that has run is left out, because it may quote its health check.
+pub(super) fn describe_failure(task: &Task) -> String {
+    match (task.status.state, task.status.exit) {
+        (TaskState::Rejected, _) if may_quote_environment(task) => "A task could not start.".to_owned(),
+        (TaskState::Rejected, _) => format!("A task could not start: {}.", task.status.error),
+        (_, Some(exit)) if exit.oom_killed => "A task ran out of memory.".to_owned(),
+        (TaskState::Complete, _) => "A task exited with code 0, although it should keep running.".to_owned(),
+        (_, Some(exit)) => format!("A task failed with exit code {}.", exit.code),
+        (_, None) => "A task failed.".to_owned(),
+    }
+}
+
+/// The error of a template quotes it.
+pub(super) fn may_quote_environment(task: &Task) -> bool {
+    task.spec.container.env.iter().any(|entry| entry.contains("{{"))
+}

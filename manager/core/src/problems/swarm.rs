@@ -1,0 +1,84 @@
+//! The rules for the swarm as a whole, and for its channels.
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{AlertChannelId, NodeId, Problem, ProblemSubject, Rule, SubjectKind, Timestamp};
+use shoal_syntax::human::counted;
+
+use super::check::{Check, Subject, problem, subject};
+use super::{data, nodes};
+use crate::limits::ROOT_EXPIRY_NOTICE;
+use crate::names::{display_name, name_list, node_name, utc};
+use crate::routes::Leaf;
+use crate::store::Tables;
+
+fn swarm_subject(tables: &Tables) -> ProblemSubject {
+    let id = tables.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
+    subject(SubjectKind::Swarm, &id, "swarm")
+}
+
+/// Describes the lost quorum, as the manager `own` sees it. That manager may also be cut off from a working majority.
+#[must_use]
+pub fn without_leader(tables: &Tables, own: NodeId, since: Timestamp) -> Problem {
+    let name = node_name(tables, own);
+    let managers: Vec<String> = tables.managers().map(|node| display_name(node)).collect();
+    let majority = managers.len() / 2 + 1;
+    let title = format!("The swarm has no leader that {name} can reach");
+    let cause = format!(
+        "A leader needs {majority} of these managers: {}. Without one, containers keep running, but failed tasks are \
+         not replaced.",
+        name_list(managers)
+    );
+    let fix = "Start or unlock a majority of the managers, and check that TCP port 2377 is open between them. Only if \
+               they are lost for good, run `shoal swarm recover`.";
+    problem(Rule::NoLeader, swarm_subject(tables), since, [&title, &cause, fix])
+}
+
+pub(super) fn check(check: &mut Check<'_>) {
+    let tables = check.tables;
+    check.subject = Some(swarm_subject(tables));
+    check.depends_on_time = true;
+    check_quorum(check);
+    if let Some(cluster) = tables.cluster()
+        && let Ok(root) = Leaf::without_key(cluster.root_ca.certificate_pem.as_bytes())
+        && root.not_after < check.now + ROOT_EXPIRY_NOTICE
+    {
+        let cause = format!("It is valid until {}. Nodes cannot connect after that.", utc(root.not_after));
+        let title = "The swarm's root certificate expires in less than 30 days";
+        check.add(Rule::RootCertificateExpiring, title, &cause, "Run `shoal swarm ca --rotate`.");
+    }
+    let mut versions: SortedSet<String> = tables.nodes().map(|node| node.description.engine_version.clone()).collect();
+    versions.remove("");
+    if versions.len() > 1 {
+        let cause = format!("They run {}.", name_list(versions.into_iter().collect()));
+        let fix = "Run `shoal node ls` to see the versions, and finish the upgrade.";
+        check.add(Rule::MixedVersions, "The nodes run different versions of Shoal", &cause, fix);
+    }
+    data::check_copies(check, "");
+}
+
+/// A swarm with one manager has chosen to tolerate no failure.
+fn check_quorum(check: &mut Check<'_>) {
+    let voters = check.observed.voters;
+    let reachable = voters - check.observed.unreachable.len();
+    if voters < 2 || reachable > voters / 2 + 1 {
+        return;
+    }
+    let away = check.observed.unreachable.keys().next();
+    let explanation =
+        away.map(|id| nodes::loss(check.tables, *id).unwrap_or((Subject::Node(*id), Rule::ManagerUnreachable)));
+    let cause = format!("The leader reaches {reachable} of {}, including itself.", counted(voters, "manager"));
+    let fix = "Run `shoal node ls`. Bring back the unreachable managers, or promote nodes until there are three.";
+    check.add(Rule::QuorumAtRisk, "The swarm loses its quorum if one more manager fails", &cause, fix).cause =
+        explanation;
+}
+
+pub(super) fn check_channel(check: &mut Check<'_>, id: AlertChannelId) {
+    let Some(channel) = check.tables.alert_channel(id) else { return };
+    let name = &channel.spec.name;
+    check.subject = Some(subject(SubjectKind::Channel, &id, name));
+    if let Some(failure) = &channel.failure {
+        let title = format!("Messages to channel {name} are not delivered");
+        let fix = format!("Check the receiver and the channel's URL, then run `shoal alert test {name}`.");
+        check.add(Rule::ChannelFailing, &title, &failure.message, &fix).problem.since = failure.since;
+    }
+}

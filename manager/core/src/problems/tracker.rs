@@ -1,0 +1,239 @@
+//! The life of a problem: pending, firing, recovering and ended. It turns findings into writes of records.
+//!
+//! A cause is written before its effects. A new leader starts from the open records, as if their conditions still held.
+
+use std::time::Duration;
+
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
+use shoal_proto::model::{Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Timestamp};
+
+use super::check::{Check, Finding, Key, Subject, family};
+use crate::alerts::{delay_cap, is_due, silenced_until, skip_unheard};
+use crate::limits::{
+    PROBLEM_HISTORY, PROBLEM_LISTED_AFTER, PROBLEM_QUIET, PROBLEM_RECORDS_MAX, PROBLEM_REWRITE_AFTER, PROBLEM_TAKEOVER,
+};
+use crate::plan::Step;
+use crate::random::Random;
+use crate::store::Tables;
+
+#[derive(Debug)]
+struct Entry {
+    /// The last finding, with the start of the first.
+    finding: Finding,
+    /// The start, moved on by the times in which the condition did not hold.
+    counts_from: Timestamp,
+    /// Set while the condition does not hold.
+    cleared: Option<ProblemEnd>,
+    /// Set once the problem fires. The store lacks the record while a manager is too old.
+    written: Option<Written>,
+}
+
+#[derive(Debug)]
+struct Written {
+    id: ProblemId,
+    problem: Problem,
+    at: Timestamp,
+}
+
+#[derive(Debug)]
+pub(super) struct Tracker {
+    entries: SortedMap<Key, Entry>,
+    elected_at: Timestamp,
+}
+
+impl Tracker {
+    pub(super) fn new(tables: &Tables, now: Timestamp) -> Self {
+        let open = tables.problem_records().filter(|record| record.end.is_none());
+        let keyed = open.filter_map(|it| Some(((Subject::of(&it.problem.subject)?, family(it.problem.rule)), it)));
+        let keyed: Vec<_> = keyed.collect();
+        let keys: SortedMap<String, &Key> = keyed.iter().map(|(key, record)| (record.problem.key(), key)).collect();
+        let mut entries = SortedMap::new();
+        for (key, record) in &keyed {
+            let problem = record.problem.clone();
+            let cause = problem.caused_by.as_ref().and_then(|cause| Some(Key::clone(keys.get(cause)?)));
+            let written = Some(Written { id: record.id, problem: problem.clone(), at: record.meta.updated_at });
+            let counts_from = problem.since;
+            let finding = Finding { problem, delay: Duration::ZERO, expected_until: Timestamp::default(), cause };
+            entries.insert(key.clone(), Entry { finding, counts_from, cleared: None, written });
+        }
+        Self { entries, elected_at: now }
+    }
+
+    pub(super) fn subjects(&self) -> impl Iterator<Item = &Subject> {
+        self.entries.keys().map(|(subject, _)| subject)
+    }
+
+    /// Takes the result of a subject's evaluation.
+    pub(super) fn update(&mut self, subject: &Subject, check: Check<'_>) {
+        let now = check.now;
+        let mut found = Vec::new();
+        for finding in check.findings {
+            let rule = family(finding.problem.rule);
+            if !found.contains(&rule) {
+                found.push(rule);
+                self.on_finding((subject.clone(), rule), finding, now);
+            }
+        }
+        let known = self.entries.range((subject.clone(), Rule::NoLeader)..=(subject.clone(), Rule::Unknown));
+        let gone: Vec<Key> = known.map(|(key, _)| key).filter(|key| !found.contains(&key.1)).cloned().collect();
+        for key in gone {
+            let Some(entry) = self.entries.get_mut(&key) else { continue };
+            let is_removed = check.subject.is_none();
+            let was_excused = now < entry.finding.expected_until || entry.finding.cause.is_some();
+            if entry.written.is_none() && (is_removed || was_excused) {
+                self.entries.remove(&key);
+            } else if entry.written.is_none() || !check.unknown.contains(&entry.finding.problem.rule) {
+                entry.cleared.get_or_insert(ProblemEnd { at: now, is_removed });
+            }
+        }
+    }
+
+    fn on_finding(&mut self, key: Key, mut finding: Finding, now: Timestamp) {
+        finding.cause.take_if(|cause| self.entries.get(cause).is_none_or(|cause| cause.cleared.is_some()));
+        finding.problem.since = finding.problem.since.min(now);
+        let Some(mut entry) = self.entries.remove(&key) else {
+            // Only a new leader has missed the start. Otherwise, an old one is from a time that was excused.
+            let since = finding.problem.since;
+            let is_credible = now.since(since) <= PROBLEM_LISTED_AFTER || now.since(self.elected_at) < PROBLEM_TAKEOVER;
+            let counts_from = if is_credible { since } else { now };
+            self.entries.insert(key, Entry { finding, counts_from, cleared: None, written: None });
+            return;
+        };
+        if let Some(cleared) = entry.cleared.take() {
+            entry.counts_from = entry.counts_from + now.since(cleared.at);
+        }
+        if let (Some(earlier), None) = (entry.finding.cause.take(), &finding.cause) {
+            // An effect outlasts its cause for a moment. It gets until the cause has ended, or else its own delay.
+            if self.entries.get(&earlier).is_some_and(|cause| cause.written.is_some() && cause.cleared.is_some()) {
+                finding.cause = Some(earlier);
+            } else {
+                entry.counts_from = now;
+            }
+        }
+        finding.problem.since = entry.finding.problem.since;
+        entry.finding = finding;
+        self.entries.insert(key, entry);
+    }
+
+    /// Begins, changes and ends the records for which the time has come.
+    pub(super) fn settle(&mut self, tables: &Tables, random: &mut Random, now: Timestamp) -> Vec<Step> {
+        let mut steps = Vec::new();
+        let has_taken_over = now.since(self.elected_at) >= PROBLEM_TAKEOVER;
+        let lasting = self.entries.values().filter(|entry| entry.cleared.is_none());
+        let explaining: SortedSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
+        let mut open = self.entries.values().filter(|entry| entry.written.is_some()).count();
+        // The causes are back in the map when it is the turn of their effects.
+        for (key, mut entry) in std::mem::take(&mut self.entries) {
+            let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
+            if let Some(end) = entry.cleared {
+                let quiet = if explaining.contains(&key) { PROBLEM_QUIET } else { delay_cap(tables, PROBLEM_QUIET) };
+                if has_taken_over && (now.since(end.at) >= quiet || entry.ends_early(tables, cause, now)) {
+                    let ended =
+                        entry.written.map(|written| record(tables, written.id, written.problem, Some(end), now));
+                    steps.extend(ended.map(Step::SetProblemRecord));
+                    continue;
+                }
+            } else if (has_taken_over || entry.finding.problem.since >= self.elected_at)
+                // One stack's problems must not displace those of the nodes.
+                && (open < PROBLEM_RECORDS_MAX || entry.written.is_some() || matches!(key.0, Subject::Node(_)))
+                && let Some(problem) = entry.next_write(tables, cause, now)
+            {
+                open += usize::from(entry.written.is_none());
+                let id = entry.written.as_ref().map_or_else(|| random.id(), |written| written.id);
+                steps.push(Step::SetProblemRecord(record(tables, id, problem.clone(), None, now)));
+                entry.written = Some(Written { id, problem, at: now });
+            }
+            self.entries.insert(key, entry);
+        }
+        steps
+    }
+
+    /// Returns the current problems, with their latest texts.
+    pub(super) fn current(&self, now: Timestamp) -> impl Iterator<Item = (Problem, ProblemState)> {
+        self.entries.values().filter_map(move |entry| {
+            let state = match (&entry.written, entry.cleared) {
+                (Some(_), None) => ProblemState::Firing,
+                (Some(_), Some(_)) => ProblemState::Recovering,
+                (None, None) if now.since(entry.counts_from) >= PROBLEM_LISTED_AFTER => ProblemState::Pending,
+                (None, _) => return None,
+            };
+            let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
+            let caused_by = cause.map(|cause| cause.finding.problem.key());
+            Some((Problem { caused_by, ..entry.finding.problem.clone() }, state))
+        })
+    }
+}
+
+impl Entry {
+    /// Returns whether a recovering problem ends before its quiet period does.
+    fn ends_early(&self, tables: &Tables, cause: Option<&Entry>, now: Timestamp) -> bool {
+        let Some(Written { id, problem, .. }) = &self.written else { return false };
+        let has_cause_ended = problem.caused_by.is_some() && cause.is_none();
+        // The end of the silence would announce what has already healed.
+        let is_unheard = tables.problem_record(*id).is_some_and(|record| record.announced.is_empty());
+        self.cleared.is_some_and(|end| end.is_removed)
+            || has_cause_ended
+            || is_unheard && silenced_until(tables, problem, now).is_some()
+    }
+
+    /// Returns the problem as it must be written now, if it must.
+    fn next_write(&self, tables: &Tables, cause: Option<&Entry>, now: Timestamp) -> Option<Problem> {
+        let found = &self.finding.problem;
+        let mut delay = delay_cap(tables, self.finding.delay);
+        let mut caused_by = None;
+        if let Some(cause) = cause {
+            caused_by = Some(cause.written.as_ref()?.problem.key());
+            // The cause's message lists its effects.
+            delay = delay.min(PROBLEM_LISTED_AFTER);
+        }
+        if now.since(self.counts_from) < delay || now < self.finding.expected_until {
+            return None;
+        }
+        let Some(Written { id, problem: old, at }) = &self.written else {
+            return Some(Problem { caused_by, ..found.clone() });
+        };
+        // Titles and causes have counters, and fixes have none.
+        let has_new_meaning = found.rule != old.rule || found.fix != old.fix;
+        let is_due = found.severity > old.severity
+            || caused_by != old.caused_by
+            || has_new_meaning && (found.rule < old.rule || now.since(*at) >= PROBLEM_REWRITE_AFTER)
+            || tables.problem_record(*id).is_none();
+        is_due.then(|| Problem { caused_by, severity: found.severity.max(old.severity), ..found.clone() })
+    }
+}
+
+/// Returns the record to write, which keeps what the channels have accepted.
+pub(super) fn record(
+    tables: &Tables,
+    id: ProblemId,
+    problem: Problem,
+    end: Option<ProblemEnd>,
+    now: Timestamp,
+) -> Box<ProblemRecord> {
+    let stored = tables.problem_record(id);
+    let meta = stored.map_or(Meta { created_at: now, ..Meta::default() }, |stored| stored.meta);
+    let announced = stored.map(|stored| stored.announced.clone()).unwrap_or_default();
+    let mut record = ProblemRecord { id, meta, problem, end, announced };
+    if end.is_some() {
+        skip_unheard(tables, &mut record, now);
+    }
+    Box::new(record)
+}
+
+/// Deletes the ended records that are too old or too many. Those that a channel has yet to hear of get twice the room.
+pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
+    let mut ended: Vec<_> = tables.problem_records().filter_map(|record| Some((record.end?.at, record))).collect();
+    ended.indirect_sort_by(|left, right| right.0.cmp(&left.0));
+    let mut releases = 0;
+    let mut others = 0;
+    let mut steps = Vec::new();
+    for (ended_at, record) in ended {
+        let count = if record.problem.rule == Rule::Release { &mut releases } else { &mut others };
+        *count += 1;
+        let is_expired = *count > PROBLEM_RECORDS_MAX || now.since(ended_at) > PROBLEM_HISTORY;
+        if is_expired && (*count > 2 * PROBLEM_RECORDS_MAX || !is_due(tables, record, now)) {
+            steps.push(Step::DeleteProblemRecord { id: record.id });
+        }
+    }
+    steps
+}

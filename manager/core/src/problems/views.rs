@@ -1,0 +1,83 @@
+//! Lists problems for one reader, with each effect folded into its cause if the reader may see that.
+
+use std::cmp::Reverse;
+
+use shoal_collections::{IndirectSort, SortedMap};
+use shoal_proto::model::{Problem, ProblemState, ProblemView, Timestamp};
+use shoal_syntax::access::{Right, Rights};
+
+use crate::alerts::silenced_until;
+use crate::store::Tables;
+
+/// Lists the problems from the store alone, for a manager without a leader. `rights` is `None` for an administrator.
+#[must_use]
+pub fn stored_views(
+    tables: &Tables,
+    rights: Option<&Rights>,
+    since: Option<Timestamp>,
+    now: Timestamp,
+) -> Vec<ProblemView> {
+    let open = tables.problem_records().filter(|record| record.end.is_none());
+    let current = open.map(|record| (record.problem.clone(), ProblemState::Firing)).collect();
+    fold(list(tables, current, since, now), rights)
+}
+
+/// Lists the current problems, worst first, and then the records that have ended since the given time, newest first.
+pub(super) fn list(
+    tables: &Tables,
+    current: Vec<(Problem, ProblemState)>,
+    since: Option<Timestamp>,
+    now: Timestamp,
+) -> Vec<ProblemView> {
+    let mut views = Vec::new();
+    for (problem, state) in current {
+        let silenced_until = silenced_until(tables, &problem, now);
+        views.push(ProblemView { problem, state, end: None, affected: Vec::new(), silenced_until });
+    }
+    for record in tables.problem_records() {
+        if record.end.zip(since).is_some_and(|(end, since)| end.at >= since) {
+            let problem = record.problem.clone();
+            let state = ProblemState::Ended;
+            views.push(ProblemView { problem, state, end: record.end, affected: Vec::new(), silenced_until: None });
+        }
+    }
+    views.indirect_sort_by_key(|ProblemView { problem, state, end, .. }| {
+        (end.map(|end| Reverse(end.at)), *state == ProblemState::Recovering, Reverse(problem.severity), problem.since)
+    });
+    views
+}
+
+/// Removes what the reader may not see, and moves each effect's subject to its first cause.
+pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<ProblemView> {
+    views.retain(|view| rights.is_none_or(|rights| rights.has(Right::View, view.problem.subject.stack.as_deref())));
+    let mut by_key: SortedMap<String, Vec<usize>> = SortedMap::new();
+    for (index, view) in views.iter().enumerate() {
+        by_key.entry(view.problem.key()).or_default().push(index);
+    }
+    // A key has a record for each time. An effect ends while its cause is open, or just after the cause has cleared.
+    let cause_of = |index: &usize| {
+        let effect = &views[*index];
+        let began_before = |cause: &ProblemView| match effect.end {
+            Some(end) => cause.problem.since <= end.at,
+            None => cause.end.is_none(),
+        };
+        by_key.get(effect.problem.caused_by.as_ref()?)?.iter().copied().find(|cause| began_before(&views[*cause]))
+    };
+    // The longest chain leads from a route through its service to a node.
+    let root_of = |index: usize| std::iter::successors(cause_of(&index), cause_of).take(2).last();
+    let roots: Vec<Option<usize>> = (0..views.len()).map(root_of).collect();
+    for (index, root) in roots.iter().enumerate() {
+        if let Some(root) = root {
+            let subject = views[index].problem.subject.clone();
+            views[*root].affected.push(subject);
+        }
+    }
+    let mut folded: Vec<_> =
+        views.into_iter().zip(roots).filter(|(_, root)| root.is_none()).map(|(view, _)| view).collect();
+    for view in &mut folded {
+        view.affected.indirect_sort_by(|left, right| (&left.name, left).cmp(&(&right.name, right)));
+        view.affected.dedup();
+        view.affected.retain(|subject| *subject != view.problem.subject);
+    }
+    folded
+}

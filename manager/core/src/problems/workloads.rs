@@ -1,0 +1,88 @@
+//! The rules for the memory and the CPU of a service or a standalone container.
+
+use shoal_proto::model::{HealthReport, NodeId, Rule, SubjectKind, Timestamp, Workload};
+use shoal_syntax::human::byte_size;
+
+use super::check::{Check, Finding, Key, Subject, subject};
+use crate::alerts::delay_cap;
+use crate::limits::{BACKOFF_RESET_AFTER, EXIT_RECENT};
+use crate::names::{node_name, utc};
+
+/// The rules that need a node's report.
+pub(super) const REPORTED: [Rule; 3] = [Rule::OutOfMemory, Rule::MemoryNearLimit, Rule::CpuThrottled];
+
+/// A workload as the texts name it.
+pub(super) struct Target<'a> {
+    pub(super) workload: Workload,
+    pub(super) name: &'a str,
+    /// Such as "Service web".
+    pub(super) label: String,
+}
+
+impl Target<'_> {
+    fn command(&self, resource: &str, container_flag: &str, value: &str) -> String {
+        match self.workload {
+            Workload::Service(_) => format!("`shoal service update --limit-{resource} {value} {}`", self.name),
+            Workload::Container(_) => format!("`docker update --{container_flag} {value} {}`", self.name),
+        }
+    }
+
+    /// Returns the time of the last kill, and the memory limit then.
+    pub(super) fn kills(&self, report: &HealthReport) -> Option<(Timestamp, u64)> {
+        report.out_of_memory.iter().find(|kills| kills.workload == self.workload).map(|it| (it.last_at, it.limit))
+    }
+
+    pub(super) fn add_kills<'c>(&self, check: &'c mut Check<'_>, at: Timestamp, limit: u64) -> &'c mut Finding {
+        let command = self.command("memory", "memory", "SIZE");
+        let (limit, fix) = match limit {
+            0 => ("its host ran out of memory".to_owned(), format!("add memory, or set a limit with {command}")),
+            limit => {
+                (format!("it reached its limit of {}", byte_size(limit)), format!("raise the limit with {command}"))
+            }
+        };
+        let cause = format!("The kernel killed a process at {}, because {limit}.", utc(at));
+        let title = format!("{} ran out of memory", self.label);
+        let finding = check.add(Rule::OutOfMemory, &title, &cause, &format!("Look for a leak, or {fix}."));
+        finding.problem.since = at;
+        finding
+    }
+
+    /// `kills` is the problem that explains a high use of memory.
+    pub(super) fn check_limits(&self, check: &mut Check<'_>, reports: &[&HealthReport], kills: Option<Key>) {
+        let highest = |list: fn(&HealthReport) -> &[(Workload, u8)]| {
+            let all = reports.iter().flat_map(|report| list(report));
+            all.filter(|(workload, _)| *workload == self.workload).map(|(_, percent)| *percent).max()
+        };
+        if let Some(percent) = highest(|report| &report.near_memory_limit) {
+            let title = format!("{} is near its memory limit", self.label);
+            let fix = format!("Look for a leak, or raise the limit with {}.", self.command("memory", "memory", "SIZE"));
+            check.add(Rule::MemoryNearLimit, &title, &format!("A container uses {percent}% of it."), &fix).cause =
+                kills;
+        }
+        if let Some(percent) = highest(|report| &report.throttled) {
+            let cause = format!("A container reaches its CPU limit in {percent}% of the scheduler's periods.");
+            let fix = format!("Raise the limit with {}.", self.command("cpu", "cpus", "CPUS"));
+            check.add(Rule::CpuThrottled, &format!("{} is throttled", self.label), &cause, &fix);
+        }
+    }
+}
+
+/// Returns whether an exit or a kill at this time still counts.
+pub(super) fn is_recent(check: &Check<'_>, at: Timestamp) -> bool {
+    check.now.since(at) < delay_cap(check.tables, EXIT_RECENT).max(BACKOFF_RESET_AFTER)
+}
+
+pub(super) fn check_container(check: &mut Check<'_>, node: NodeId, name: &str) {
+    if check.tables.node(node).is_none() {
+        return;
+    }
+    check.subject = Some(subject(SubjectKind::Container, &format!("{node}/{name}"), name));
+    let Some(report) = check.report(node, &REPORTED) else { return };
+    let label = format!("Container {name} on {}", node_name(check.tables, node));
+    let target = Target { workload: Workload::Container(name.to_owned()), name, label };
+    if let Some((at, limit)) = target.kills(report).filter(|(at, _)| is_recent(check, *at)) {
+        target.add_kills(check, at, limit);
+    }
+    let kills = (Subject::Container(node, name.to_owned()), Rule::OutOfMemory);
+    target.check_limits(check, &[report], Some(kills));
+}
