@@ -16,6 +16,7 @@ mod namespaces;
 mod networks;
 mod node_grace;
 mod port_ranges;
+mod problems;
 mod recovery;
 mod rotation;
 mod routes;
