@@ -37,7 +37,7 @@ use crate::plugins::Plugins;
 use crate::priority;
 use crate::transport::{OutgoingSnapshot, PeerEvent, Peers};
 use crate::wal::{LogError, LogStore, SnapshotWriter};
-use clock::Clock;
+pub(crate) use clock::Clock;
 use sessions::Sessions;
 
 pub use commit_latency::CommitLatency;

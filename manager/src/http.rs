@@ -3,12 +3,13 @@
 use std::error::Error;
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HOST};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Request, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -19,6 +20,8 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use shoal_spawn::spawn_blocking;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -34,18 +37,30 @@ pub(crate) type Connector = HttpsConnector<BoxCloneSyncService<Uri, Stream, io::
 
 static CHOOSE_PROXY: OnceLock<ChooseProxy> = OnceLock::new();
 
-/// Sets how this process chooses the proxy for an ACME server or an OIDC issuer. Only the first call has an effect.
+/// Sets how this process chooses the proxy for an ACME server, an OIDC issuer or a channel. Only the first call counts.
 pub fn set_outgoing_proxy(choose: impl Fn(&Uri) -> Option<Intercept> + Send + Sync + 'static) {
     CHOOSE_PROXY.get_or_init(|| Box::new(choose));
 }
 
 /// `extra_roots` is PEM.
 pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<Connector> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
-    for root in CertificateDer::pem_slice_iter(extra_roots.as_bytes()) {
+    let mut connector = http_connector(extra_roots).await?;
+    connector.enforce_https();
+    Ok(connector)
+}
+
+pub(crate) fn add_roots(roots: &mut RootCertStore, pem: &str) -> io::Result<()> {
+    for root in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         roots.add(root.map_err(io::Error::other)?).map_err(io::Error::other)?;
     }
+    Ok(())
+}
+
+/// Also allows plain HTTP, which the receivers of notifications on a LAN often use.
+pub(crate) async fn http_connector(extra_roots: &str) -> io::Result<Connector> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
+    add_roots(&mut roots, extra_roots)?;
     let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
@@ -56,7 +71,7 @@ pub(crate) async fn https_connector(extra_roots: &str) -> io::Result<Connector> 
         let proxy = CHOOSE_PROXY.get().and_then(|choose| choose(&server));
         connect(server, proxy, Arc::clone(&proxy_tls))
     }));
-    Ok(HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().wrap_connector(transport))
+    Ok(HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(transport))
 }
 
 /// Connects directly if the proxy fails: it may have been set only for registries, and not reach an internal server.
@@ -81,6 +96,15 @@ async fn connect(server: Uri, proxy: Option<Intercept>, proxy_tls: Arc<ClientCon
         Ok(stream) => Ok(MaybeHttpsStream::Http(stream)),
         Err(error) => Err(io::Error::other(proxy_problem + &shoal_fs::chain(&error))),
     }
+}
+
+/// Parses a Retry-After header.
+pub(crate) fn retry_after(value: &HeaderValue) -> Option<Duration> {
+    let text = value.to_str().ok()?;
+    text.parse()
+        .ok()
+        .map(Duration::from_secs)
+        .or_else(|| (OffsetDateTime::parse(text, &Rfc2822).ok()? - OffsetDateTime::now_utc()).try_into().ok())
 }
 
 /// A JSON POST request.
@@ -147,6 +171,14 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        let parse = |text| retry_after(&HeaderValue::from_static(text));
+        assert_eq!(parse("120"), Some(Duration::from_secs(120)));
+        assert!(parse("Fri, 01 Jan 2100 00:00:00 GMT") > Some(crate::limits::ACME_PAUSE_MAX));
+        assert_eq!(parse("soon"), None);
+    }
 
     #[tokio::test]
     async fn connects_through_the_proxy_unless_it_refuses() {

@@ -6,7 +6,7 @@
 //! - `driver` owns the control plane, the write-ahead log, the peers and the worker sessions.
 //! - `grpc` serves incoming calls, `transport` sends Raft messages, and `leader_client` forwards calls to the leader.
 //! - `log_broker` collects container logs from workers.
-//! - `plugins` calls secret drivers, and `signing` calls external CAs.
+//! - `plugins` calls secret drivers, `signing` calls external CAs, and [`alerts`] sends notifications.
 //!
 //! The node also uses these modules: [`ca`] creates and verifies certificates and join tokens, [`backup`] writes and
 //! reads backups, [`wal`] is the Raft write-ahead log, [`keys`] holds the keys that decrypt it, and [`tls`] connects to
@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod alerts;
 pub mod backup;
 pub mod ca;
 pub mod certificates;

@@ -290,3 +290,18 @@ pub(crate) const OIDC_RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// How far an issuer's clock may differ, in seconds.
 pub(crate) const OIDC_CLOCK_SKEW: f64 = 30.0;
+
+/// Changes that arrive within this time lead to one plan of notifications.
+pub(crate) const ALERT_PASS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The Standard Webhooks specification recommends 15 to 30 seconds.
+pub(crate) const ALERT_SEND_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Slack splits a message at 4,000 characters, and Telegram and ntfy accept 4,096. This leaves room for a code fence.
+pub(crate) const MESSAGE_TEXT_BYTES: usize = 3900;
+
+/// Discord accepts 2,000 characters, including the code fence.
+pub(crate) const DISCORD_TEXT_BYTES: usize = 1990;
+
+/// It fits all items of a message.
+pub(crate) const MAIL_TEXT_BYTES: usize = 40_000;

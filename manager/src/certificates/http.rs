@@ -13,11 +13,9 @@ use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 
 use shoal_manager_core::routes::certificates::Failure;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
 
 use super::job::JobError;
-use crate::http::{Connector, https_connector};
+use crate::http::{Connector, https_connector, retry_after};
 use crate::limits::{ACME_PAUSE, ACME_PAUSE_MAX, ACME_REQUEST_TIMEOUT, ACME_RESPONSE_BYTES_MAX};
 
 #[derive(Clone)]
@@ -79,26 +77,5 @@ impl HttpClient for Http {
                 .unwrap_or_else(|_| Err("the ACME server did not respond in time".into()))
                 .map_err(Error::Other)
         })
-    }
-}
-
-fn retry_after(value: &HeaderValue) -> Option<Duration> {
-    let text = value.to_str().ok()?;
-    text.parse()
-        .ok()
-        .map(Duration::from_secs)
-        .or_else(|| (OffsetDateTime::parse(text, &Rfc2822).ok()? - OffsetDateTime::now_utc()).try_into().ok())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        let parse = |text| retry_after(&HeaderValue::from_static(text));
-        assert_eq!(parse("120"), Some(Duration::from_secs(120)));
-        assert!(parse("Fri, 01 Jan 2100 00:00:00 GMT") > Some(ACME_PAUSE_MAX));
-        assert_eq!(parse("soon"), None);
     }
 }

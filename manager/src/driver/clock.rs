@@ -15,7 +15,7 @@ const SLEW_DIVISOR: i64 = 100;
 const OFFSET_REPORT_THRESHOLD: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
     now: Timestamp,
     read_at: Instant,
     /// The last reported offset of the wall clock from this clock, in nanoseconds.
@@ -29,7 +29,7 @@ impl Default for Clock {
 }
 
 impl Clock {
-    pub(super) fn now(&mut self) -> Timestamp {
+    pub(crate) fn now(&mut self) -> Timestamp {
         let read_at = Instant::now();
         let elapsed = read_at.saturating_duration_since(self.read_at);
         self.read_at = read_at;

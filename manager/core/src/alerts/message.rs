@@ -45,7 +45,8 @@ pub struct Item {
 }
 
 impl Item {
-    pub(super) fn new(problem: &Problem, end: Option<ProblemEnd>, affected: Vec<String>) -> Self {
+    #[must_use]
+    pub fn new(problem: &Problem, end: Option<ProblemEnd>, affected: Vec<String>) -> Self {
         let problem = Problem {
             title: shorten(one_line(&problem.title), MESSAGE_TITLE_BYTES),
             cause: one_line(&problem.cause),

@@ -69,6 +69,12 @@ pub struct SendError {
     pub retry_after: Option<Duration>,
 }
 
+impl From<String> for SendError {
+    fn from(message: String) -> Self {
+        Self { message, retry_after: None }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Pace {
     is_sending: bool,
@@ -94,17 +100,18 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// `describe` is `problems::without_leader`.
+    /// `describe` is `problems::without_leader`. An outage is taken over from the planner of this node's previous manager,
+    /// which `--force-new-cluster` replaces.
     #[must_use]
-    pub fn new(own: NodeId, describe: DescribeOutage) -> Self {
-        let channels = SortedMap::new();
-        Self { own, describe, channels, leaderless_since: None, outage: None, next_outage_report: Timestamp(0) }
-    }
-
-    /// Takes over the outage that this node announced before its manager was replaced, as by `--force-new-cluster`.
-    pub fn succeed(&mut self, previous: Self) {
-        if previous.own == self.own {
-            self.outage = previous.outage;
+    pub fn new(own: NodeId, describe: DescribeOutage, previous: Option<Self>) -> Self {
+        let outage = previous.filter(|previous| previous.own == own).and_then(|previous| previous.outage);
+        Self {
+            own,
+            describe,
+            channels: SortedMap::new(),
+            leaderless_since: None,
+            outage,
+            next_outage_report: Timestamp(0),
         }
     }
 

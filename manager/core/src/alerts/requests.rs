@@ -186,7 +186,10 @@ fn check_silence(
     Err(invalid(if !is_line(comment) || !is_line(&scope.problem) {
         format!("a silence's comment or problem is invalid: use one line of at most {SILENCE_TEXT_BYTES} bytes")
     } else if !scope.problem.is_empty() && rule.parse::<Rule>().unwrap_or_default() == Rule::Unknown {
-        format!("unknown problem {:?}: give a rule such as node_down, or an ID from `shoal status`", scope.problem)
+        format!(
+            "unknown problem {:?}: give a rule such as node_down, or an ID from `shoal status --format json`",
+            scope.problem
+        )
     } else if !(Duration::from_secs(1)..=SILENCE_DURATION_MAX).contains(&duration) {
         let days = SILENCE_DURATION_MAX.as_secs() / 86_400;
         format!("invalid duration {duration:?}: a silence lasts from 1 second to {days} days")

@@ -8,7 +8,7 @@ use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use super::*;
 use crate::access::{authorize, filter};
 use crate::random::Random;
-use crate::store::{PendingState, Tables, new_node};
+use crate::store::{PendingState, StoreSnapshot, Tables, new_node};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -50,8 +50,12 @@ fn caused(id: &str, stack: &str, cause: &Problem) -> Problem {
     Problem { caused_by: Some(cause.key()), ..problem(Rule::NoRunningTask, id, Some(stack)) }
 }
 
+fn without_leader(_: &Tables, _: NodeId, since: Timestamp) -> Problem {
+    Problem { since, ..problem(Rule::NoLeader, "quorum", None) }
+}
+
 fn planner(number: u128) -> Planner {
-    Planner::new(node(number), |_, _, since| Problem { since, ..problem(Rule::NoLeader, "quorum", None) })
+    Planner::new(node(number), without_leader, None)
 }
 
 fn spec(name: &str, kind: ChannelKind) -> AlertChannelSpec {
@@ -75,6 +79,21 @@ impl Swarm {
     /// Has three managers and the Slack channel `ops`.
     fn new() -> Self {
         let mut pending = PendingState::new(Tables::default(), 1, Timestamp(0) + SECOND);
+        pending.put(Cluster {
+            id: ClusterId::from_random(1),
+            meta: Meta::default(),
+            spec: ClusterSpec::default(),
+            root_ca: RootCa::default(),
+            join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
+            unlock_key: None,
+            default_address_pool: Vec::new(),
+            subnet_size: 24,
+            data_path_port: 4789,
+            format_version: Default::default(),
+            has_volume_records: true,
+            user_ca: None,
+            restored_at: None,
+        });
         for number in 1..=3 {
             let manager = Some(ManagerStatus { raft_id: number as u64, address: String::new() });
             pending.put(Node { manager, ..new_node(node(number), Role::Manager, Availability::Active, Timestamp(0)) });
@@ -311,8 +330,19 @@ fn only_a_leader_sends_the_heartbeat_and_no_restored_copy_does() {
         assert_eq!(swarm.run(600), [""; 0]);
     }
     swarm.standing = Standing::Leader;
-    requests::stop_heartbeats(&mut swarm.pending);
-    assert_eq!(swarm.run(600), [""; 0]);
+    let backup = StoreSnapshot::new(swarm.pending.tables(), vec![1], Vec::new()).encode().unwrap();
+    let host = crate::RestoreNode {
+        manager: crate::RecoveryNode { raft_id: 9, node: node(9), address: String::new() },
+        description: NodeDescription::default(),
+        availability: Availability::Active,
+        data_path_address: String::new(),
+    };
+    let now = swarm.pending.now();
+    let snapshot = crate::restore_backup(&backup, &host, now).unwrap().persist.snapshot.unwrap();
+    swarm.pending = PendingState::new(StoreSnapshot::decode(&snapshot.bytes).unwrap().into_tables(), 9, now);
+    swarm.start(&problem(Rule::CrashLoop, "web", None));
+    assert_eq!(swarm.run(600), ["ops +web"]);
+    assert_eq!(swarm.attempts.last().unwrap().1.swarm, "000000000000 (restored 1970-01-01T00:22:31Z)");
     assert!(find_channel(swarm.pending.tables(), "beat").unwrap().failure.is_some());
 }
 
@@ -332,8 +362,7 @@ fn an_outage_is_announced_by_one_of_those_that_hear_each_other_and_ends_once() {
     assert_eq!(swarm.run(60), ["ops +quorum"]);
     swarm.standing = Standing::Leader;
     assert_eq!(swarm.run(10), ["ops -quorum"]);
-    swarm.planner = planner(2);
-    swarm.planner.succeed(second);
+    swarm.planner = Planner::new(node(2), without_leader, Some(second));
     assert_eq!(swarm.run(600), [""; 0]);
     assert_eq!(swarm.pending.tables().problem_records().count(), 1);
 }
@@ -352,6 +381,16 @@ fn an_outage_that_reached_nobody_is_sent_as_ended_unless_the_swarm_had_a_leader(
         swarm.standing = Standing::Leader;
         assert_eq!(swarm.run(600), [expected]);
     }
+}
+
+#[test]
+fn the_label_shortens_the_delay_of_an_outage_but_not_to_that_of_an_election() {
+    let mut swarm = Swarm::new();
+    let labels = [(shoal_syntax::label::ALERT_DELAY.to_owned(), "1s".to_owned())].into();
+    swarm.pending.change_cluster(|cluster| cluster.spec.labels = labels);
+    swarm.standing = leaderless(&[]);
+    assert_eq!(swarm.run(4), [""; 0]);
+    assert_eq!(swarm.run(1), ["ops +quorum"]);
 }
 
 #[test]

@@ -1,0 +1,163 @@
+//! Sends the notifications that the core's planner returns, and reports the results to the leader.
+//!
+//! A channel's URL and secret appear in no error and no log. A response's body can repeat them, so it is never read.
+
+mod channel;
+mod formats;
+mod mail;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+use hyper::header::RETRY_AFTER;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use shoal_fs::chain;
+use shoal_manager_core::alerts::{Due, Message, Planner, SendError, Standing, find_channel};
+use shoal_manager_core::{Change, problems};
+use shoal_proto::model::{AlertRequest, ChannelKind, ControlRequest, Reachability};
+use shoal_spawn::boxed;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::driver::Clock;
+use crate::http::{http_connector, retry_after};
+use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_WAIT};
+use crate::log_broker::now;
+use crate::{LocalStatus, ManagerHandle};
+pub use channel::parse_channel;
+
+/// What a node remembers from one of its managers to the next.
+#[derive(Debug, Default)]
+pub struct Memory(Mutex<Option<Planner>>);
+
+enum Finished {
+    Sent(Message, Result<(), SendError>),
+    /// `None` if the leader has not stored the report.
+    Reported(Option<Box<AlertRequest>>),
+}
+
+/// Returns when the manager exits.
+pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
+    let mut memory = memory.0.lock().await;
+    let previous = memory.take();
+    let planner = memory.insert(Planner::new(manager.node(), problems::without_leader, previous));
+    let mut clock = Clock::default();
+    let mut jobs = JoinSet::new();
+    loop {
+        let mut changes = manager.subscribe_changes();
+        let status = manager.local_status();
+        let Some(due) = plan(manager, planner, &status, &mut clock).await else { return };
+        for message in due.messages {
+            jobs.spawn(boxed(deliver(message)));
+        }
+        for request in due.reports {
+            jobs.spawn(boxed(report(manager.clone(), request)));
+        }
+        let pause = due.wake.map(|at| at.since(clock.now()));
+        let changed = async {
+            let matters = |change: &Change| {
+                matches!(
+                    change,
+                    Change::ProblemRecord(_) | Change::AlertChannel(_) | Change::Silence(_) | Change::Cluster(_)
+                )
+            };
+            while changes.recv().await.is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters)) {}
+            sleep(ALERT_PASS_INTERVAL).await;
+        };
+        tokio::select! {
+            Some(Ok(finished)) = jobs.join_next() => match finished {
+                Finished::Sent(message, result) => planner.sent(message, result, clock.now()),
+                Finished::Reported(request) => request.iter().for_each(|request| planner.stored(request)),
+            },
+            () = changed => {}
+            () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+            next = manager.wait_for_status(|next| *next != status) => if next.is_none() { return },
+        }
+    }
+}
+
+/// Returns `None` if the manager has exited.
+async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStatus, clock: &mut Clock) -> Option<Due> {
+    let mut tables = manager.tables().await?;
+    let standing = if status.is_leader && tables.alert_channels().next().is_some() {
+        // A read confirms the quorum, and makes a new leader apply its predecessor's last entries.
+        if manager.call_locally(ControlRequest::GetCluster, None).await.is_err() {
+            return Some(Due { wake: Some(clock.now() + ALERT_PASS_INTERVAL), ..Due::default() });
+        }
+        tables = manager.tables().await?;
+        Standing::Leader
+    } else if status.members.iter().any(|member| member.is_leader) {
+        Standing::Follower
+    } else {
+        let reachable = status.members.iter().filter(|it| it.reachability == Reachability::Reachable);
+        Standing::Leaderless(reachable.map(|it| it.member.node).filter(|node| *node != manager.node()).collect())
+    };
+    Some(planner.plan(&tables, &standing, clock.now()))
+}
+
+async fn deliver(message: Message) -> Finished {
+    let result = send(&message).await;
+    if let Err(error) = &result {
+        tracing::warn!(channel = message.channel.spec.name, error = error.message, "failed to send a notification");
+    }
+    Finished::Sent(message, result)
+}
+
+async fn report(manager: ManagerHandle, request: AlertRequest) -> Finished {
+    let request = Box::new(request);
+    match manager.call(ControlRequest::Alert { request: request.clone() }).await {
+        Ok(_) => Finished::Reported(Some(request)),
+        Err(error) => {
+            tracing::debug!(%error, "failed to store the result of a notification");
+            Finished::Reported(None)
+        }
+    }
+}
+
+/// Sends a test message from this manager. Success ends the channel's failure.
+///
+/// # Errors
+/// Fails with a message for the user.
+pub async fn test(manager: &ManagerHandle, name: &str) -> Result<(), String> {
+    let tables = manager.snapshot(LEADER_WAIT).await.map_err(|error| error.message)?.into_tables();
+    let channel = find_channel(&tables, name).map_err(|error| error.message)?;
+    send(&Message::test(&tables, channel, now())).await.map_err(|error| error.message)?;
+    report(manager.clone(), AlertRequest::Delivered { channel: channel.id, records: Vec::new() }).await;
+    Ok(())
+}
+
+async fn send(message: &Message) -> Result<(), SendError> {
+    let spec = &message.channel.spec;
+    // The heartbeat of a restored swarm.
+    if let ("", Some(failure)) = (spec.url.0.as_str(), &message.channel.failure) {
+        return Err(failure.message.clone().into());
+    }
+    let sending = async {
+        match spec.kind {
+            ChannelKind::Email => Ok(mail::send(message).await?),
+            _ => request(message).await,
+        }
+    };
+    let late = |_| format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination);
+    timeout(ALERT_SEND_TIMEOUT, sending).await.map_err(late)?
+}
+
+async fn request(message: &Message) -> Result<(), SendError> {
+    let spec = &message.channel.spec;
+    let destination = &spec.destination;
+    let connector = http_connector(&spec.ca_pem).await.map_err(|error| chain(&error))?;
+    let client = Client::builder(TokioExecutor::new()).build(connector);
+    let response = client.request(formats::request(message, now())?).await;
+    let response = response.map_err(|error| format!("failed to reach {destination}: {}", chain(&error)))?;
+    let status = response.status();
+    let advice = match status.as_u16() {
+        200..300 => return Ok(()),
+        300..400 => ": redirects are not followed, so add the channel with the final URL",
+        429 | 500.. => "",
+        _ => ": check the channel's URL, password and kind",
+    };
+    let retry_after = response.headers().get(RETRY_AFTER).and_then(retry_after);
+    Err(SendError { message: format!("{destination} returned {status}{advice}"), retry_after })
+}

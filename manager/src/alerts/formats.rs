@@ -1,0 +1,189 @@
+//! Builds the HTTP request for each kind of channel, within the size that its service accepts.
+//!
+//! Chats get a code block, or runs of plain text, so that no name or error can add markup, a link or a mention.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Method, Request};
+use ring::hmac;
+use serde_json::{Value, json};
+use shoal_manager_core::alerts::{Item, Message, Purpose};
+use shoal_proto::model::{ChannelKind, Problem, Rule, Severity, Timestamp};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::secrets::{decode, parameter, parse_url, signing_key};
+use crate::limits::{DISCORD_TEXT_BYTES, MESSAGE_TEXT_BYTES};
+
+pub(super) fn request(message: &Message, now: Timestamp) -> Result<Request<Full<Bytes>>, String> {
+    let spec = &message.channel.spec;
+    let mut url = parse_url(spec)?;
+    let mut head = Request::builder().header(USER_AGENT, concat!("shoal/", env!("CARGO_PKG_VERSION")));
+    if !url.username().is_empty() || url.password().is_some() {
+        let credentials = decode(&format!("{}:{}", url.username(), url.password().unwrap_or_default()));
+        head = head.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
+        // These fail only for a URL without a host.
+        let _ = url.set_password(None).and(url.set_username(""));
+    }
+    // Without this, Discord answers before it knows whether it accepts the message.
+    if spec.kind == ChannelKind::Discord && parameter(&url, "wait").is_none() {
+        url.query_pairs_mut().append_pair("wait", "true");
+    }
+    head = head.uri(url.as_str());
+    let body = match (spec.kind, message.items.first()) {
+        (ChannelKind::Heartbeat | ChannelKind::Email, _) | (_, None) => return finish(head, String::new()),
+        (ChannelKind::Ntfy, Some(item)) => return ntfy(head.method(Method::POST), message, item),
+        (ChannelKind::Slack, _) => {
+            let escape = |text: &str| in_block(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            json!({"text": format!("```\n{}\n```", message.text(MESSAGE_TEXT_BYTES, escape)), "unfurl_links": false})
+        }
+        (ChannelKind::Discord, _) => json!({
+            "content": format!("```\n{}\n```", message.text(DISCORD_TEXT_BYTES, in_block)),
+            "allowed_mentions": {"parse": []},
+        }),
+        (ChannelKind::Teams, _) => teams(message),
+        (ChannelKind::Telegram, _) => {
+            // Telegram finds no mentions, commands or links inside a `pre` entity.
+            let text = message.text(MESSAGE_TEXT_BYTES, without_mentions);
+            json!({
+                "chat_id": parameter(&url, "chat_id"),
+                "entities": [{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}],
+                "text": text,
+                "link_preview_options": {"is_disabled": true},
+            })
+        }
+        (ChannelKind::PagerDuty, Some(item)) => pager_duty(message, item),
+        (ChannelKind::Webhook, Some(item)) => webhook(message, item),
+    }
+    .to_string();
+    if spec.kind == ChannelKind::Webhook {
+        let seconds = now.0 / 1_000_000_000;
+        let signature = sign(&spec.secret.0, &format!("{}.{seconds}.{body}", message.id))?;
+        head = head.header("webhook-id", &message.id).header("webhook-timestamp", seconds);
+        head = head.header("webhook-signature", signature);
+    }
+    finish(head.method(Method::POST).header(CONTENT_TYPE, "application/json"), body)
+}
+
+fn finish(head: Builder, body: String) -> Result<Request<Full<Bytes>>, String> {
+    head.body(Full::from(body)).map_err(|error| format!("the channel's URL or secret is invalid: {error}"))
+}
+
+/// Puts a zero-width space after each `@` that starts a word. One inside a word, as in an image's digest, can be copied.
+fn without_mentions(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        let is_mention = character == '@' && !escaped.ends_with(|last: char| last.is_ascii_alphanumeric());
+        escaped.push(character);
+        if is_mention {
+            escaped.push('\u{200b}');
+        }
+    }
+    escaped
+}
+
+/// Keeps a text from closing a Markdown code block.
+fn in_block(text: &str) -> String {
+    without_mentions(text).replace("``", "''")
+}
+
+/// A `TextRun` is not Markdown, unlike a `TextBlock`.
+fn teams(message: &Message) -> Value {
+    let escape = |text: &str| without_mentions(text).replace('<', "<\u{200b}").replace("{{", "{\u{200b}{");
+    let text = message.text(MESSAGE_TEXT_BYTES, escape);
+    let mut blocks = Vec::new();
+    for paragraph in text.split("\n\n") {
+        for (number, line) in paragraph.lines().enumerate() {
+            let (weight, spacing) = if number == 0 { ("Bolder", "Medium") } else { ("Default", "None") };
+            let run = json!({"type": "TextRun", "text": line, "weight": weight});
+            blocks.push(json!({"type": "RichTextBlock", "spacing": spacing, "inlines": [run]}));
+        }
+    }
+    let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": blocks, "msteams": {"width": "Full"}});
+    json!({"type": "message", "attachments": [{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}]})
+}
+
+fn ntfy(mut head: Builder, message: &Message, item: &Item) -> Result<Request<Full<Bytes>>, String> {
+    let token = &message.channel.spec.secret.0;
+    if !token.is_empty() {
+        head = head.header(AUTHORIZATION, format!("Bearer {token}"));
+    }
+    let mut title = message.subject();
+    // ntfy decodes the encoded words of RFC 2047.
+    if !title.is_ascii() || title.contains("=?") {
+        title = format!("=?UTF-8?B?{}?=", STANDARD.encode(title));
+    }
+    let priority = match (item.resolution(), item.problem.severity) {
+        (None, Severity::Critical) => 5,
+        (None, Severity::Warning) => 4,
+        (None, Severity::Info) | (Some(_), _) => 3,
+    };
+    head = head.header("Title", title).header("Priority", priority).header(CONTENT_TYPE, "text/plain; charset=utf-8");
+    finish(head, message.text(MESSAGE_TEXT_BYTES, str::to_owned))
+}
+
+fn pager_duty(message: &Message, item: &Item) -> Value {
+    let problem = &item.problem;
+    // Managers that announce the same outage have no record in common.
+    let occurrence = match message.records.first() {
+        Some((record, _)) if problem.rule != Rule::NoLeader => record.to_string(),
+        Some(_) | None => problem.key(),
+    };
+    json!({
+        "routing_key": message.channel.spec.secret.0,
+        "event_action": if item.resolution().is_some() { "resolve" } else { "trigger" },
+        "dedup_key": format!("shoal {} {occurrence}", message.swarm),
+        "payload": {
+            "summary": message.subject(),
+            "source": format!("swarm {}", message.swarm),
+            "severity": problem.severity,
+            "timestamp": utc(problem.since),
+            "class": problem.rule,
+            "custom_details": {"cause": problem.cause, "fix": problem.fix, "affected": item.affected},
+        },
+    })
+}
+
+fn webhook(message: &Message, item: &Item) -> Value {
+    let Problem { rule, subject, severity, since, title, cause, fix, caused_by: _ } = &item.problem;
+    let kind = match item.resolution() {
+        _ if message.purpose == Purpose::Test => "test",
+        None if rule.is_event() => "event",
+        None => "problem.started",
+        Some(_) => "problem.ended",
+    };
+    json!({
+        "type": kind,
+        "timestamp": utc(item.end.map_or(*since, |end| end.at)),
+        "data": {
+            "swarm": message.swarm,
+            "id": item.problem.key(),
+            "occurrence": message.records.first().map(|(record, _)| record),
+            "rule": rule,
+            "severity": severity,
+            "subject": subject,
+            "title": title,
+            "cause": cause,
+            "fix": fix,
+            "affected": item.affected,
+            "since": utc(*since),
+            "ended": item.end.map(|end| utc(end.at)),
+            "removed": item.end.is_some_and(|end| end.is_removed),
+        },
+    })
+}
+
+/// Returns the signature of the Standard Webhooks specification.
+pub(super) fn sign(secret: &str, content: &str) -> Result<String, &'static str> {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &signing_key(secret)?);
+    Ok(format!("v1,{}", STANDARD.encode(hmac::sign(&key, content.as_bytes()))))
+}
+
+fn utc(time: Timestamp) -> String {
+    let time = OffsetDateTime::from_unix_timestamp(time.0 / 1_000_000_000).ok();
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+}

@@ -1,0 +1,35 @@
+//! Takes a channel's URL and secret apart. No error repeats them.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
+use shoal_proto::model::AlertChannelSpec;
+use url::Url;
+
+pub(super) fn parse_url(spec: &AlertChannelSpec) -> Result<Url, String> {
+    let problem = match Url::parse(&spec.url.0) {
+        Err(error) => error.to_string(),
+        Ok(url) if !matches!(url.scheme(), "http" | "https" | "smtp" | "smtps") => "unknown scheme".to_owned(),
+        Ok(url) if url.host_str().is_none_or(str::is_empty) => "no host".to_owned(),
+        Ok(url) if url.fragment().is_some() => "it contains #".to_owned(),
+        Ok(url) => return Ok(url),
+    };
+    Err(format!(
+        "invalid channel URL ({problem}): use https://, http://, smtp:// or smtps://, and percent-encode a password"
+    ))
+}
+
+pub(super) fn signing_key(secret: &str) -> Result<Vec<u8>, &'static str> {
+    let key = secret.strip_prefix("whsec_").and_then(|text| STANDARD.decode(text).ok());
+    key.filter(|key| (24..=64).contains(&key.len()))
+        .ok_or("invalid webhook secret: give whsec_ and 24 to 64 bytes in base64, or leave it out to get a new one")
+}
+
+/// Returns a query parameter that is not empty.
+pub(super) fn parameter(url: &Url, name: &str) -> Option<String> {
+    url.query_pairs().find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value.into_owned())
+}
+
+pub(super) fn decode(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}

@@ -1,0 +1,252 @@
+//! Checks each format against its service's limits with hostile texts, and sends to receivers on loopback.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use hyper::http::request::Parts;
+use serde_json::{Value, json};
+use shoal_manager_core::alerts::Item;
+use shoal_proto::model::*;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::Tables;
+
+const HOSTILE: &str = "@everyone <!here> <at>a</at> ```[a](https://b.example)``` /stop\r\nBcc: c@example.com \u{1f41f}";
+const FIX: &str = "Run `shoal service logs web`.";
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+fn parse(url: &str, secret: &str, kind: Option<ChannelKind>) -> Result<AlertChannelSpec, String> {
+    let spec = AlertChannelSpec {
+        url: Sensitive(url.to_owned()),
+        secret: Sensitive(secret.to_owned()),
+        ..AlertChannelSpec::default()
+    };
+    parse_channel(spec, kind)
+}
+
+/// Returns news of 30 problems with the longest texts.
+fn message(url: &str, secret: &str) -> Message {
+    let spec = parse(url, secret, None).unwrap();
+    let channel = AlertChannel { id: AlertChannelId::from_random(1), meta: Meta::default(), spec, failure: None };
+    let problem = Problem {
+        rule: Rule::CrashLoop,
+        subject: ProblemSubject { id: "web".to_owned(), ..ProblemSubject::default() },
+        severity: Severity::Critical,
+        since: Timestamp(0),
+        title: HOSTILE.repeat(100),
+        cause: HOSTILE.repeat(100),
+        fix: FIX.to_owned(),
+        caused_by: None,
+    };
+    Message {
+        id: "msg_1".to_owned(),
+        purpose: shoal_manager_core::alerts::Purpose::News,
+        channel: Arc::new(channel),
+        swarm: "abc".to_owned(),
+        items: vec![Item::new(&problem, None, vec![HOSTILE.to_owned(); 100]); 10],
+        records: vec![(ProblemId::from_random(1), Announced::Start(Severity::Critical)); 30],
+    }
+}
+
+async fn format(message: &Message) -> (Parts, String) {
+    let (head, body) = formats::request(message, Timestamp(7_000_000_000)).unwrap().into_parts();
+    (head, String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap())
+}
+
+async fn json_of(message: &Message) -> Value {
+    serde_json::from_str(&format(message).await.1).unwrap()
+}
+
+fn check_text(text: &str, limit: usize) {
+    assert!(text.len() <= limit, "{}", text.len());
+    for part in ["Critical: ", "Cause: ", FIX, " more: run `shoal status`", "Swarm abc"] {
+        assert!(text.contains(part), "{part} is missing in {text}");
+    }
+    assert!(!text.contains("\nBcc") && !text.contains('\r'), "{text}");
+}
+
+fn check_block(text: &Value, limit: usize) {
+    let text = text.as_str().unwrap();
+    check_text(text, limit);
+    let inner = text.strip_prefix("```\n").unwrap().strip_suffix("\n```").unwrap();
+    assert!(!inner.contains("``") && !inner.contains("@everyone"), "{text}");
+}
+
+#[test]
+fn the_url_tells_the_kind() {
+    for (url, kind, destination) in [
+        ("https://hooks.slack.com/services/hidden", "slack", "hooks.slack.com"),
+        ("https://ptb.discord.com/api/webhooks/1/hidden", "discord", "ptb.discord.com"),
+        ("https://a.westus.logic.azure.com:443/workflows?sig=hidden", "teams", "a.westus.logic.azure.com"),
+        ("https://a.environment.api.powerplatform.com/hidden", "teams", "a.environment.api.powerplatform.com"),
+        ("https://api.telegram.org/bot1:hidden/sendMessage?chat_id=-5", "telegram", "api.telegram.org"),
+        ("https://ntfy.sh/hidden", "ntfy", "ntfy.sh"),
+        ("https://events.eu.pagerduty.com/v2/enqueue?routing_key=hidden", "pagerduty", "events.eu.pagerduty.com"),
+        ("smtps://a:hidden@example.com?from=a@example.com&to=b@example.com", "email", "example.com"),
+        ("http://a:hidden@notdiscord.com:81/hidden", "webhook", "notdiscord.com:81"),
+        ("https://hooks.slack.com.example.com/", "webhook", "hooks.slack.com.example.com"),
+    ] {
+        let spec = parse(url, "", None).unwrap();
+        assert_eq!((spec.kind.to_string().as_str(), spec.destination.as_str()), (kind, destination));
+    }
+    assert_eq!(parse("http://example.com/a", "", Some(ChannelKind::Ntfy)).unwrap().kind, ChannelKind::Ntfy);
+    let [one, other] = [(); 2].map(|()| parse("http://example.com", "", None).unwrap().secret.0);
+    assert!(one != other && secrets::signing_key(&one).is_ok());
+}
+
+#[test]
+fn an_unusable_channel_is_refused_without_repeating_its_secrets() {
+    let mail = |start: &str, end: &str| format!("{start}example.com?from=a@example.com&to=b@example.com{end}");
+    for (url, secret) in [
+        ("hidden", ""),
+        ("hidden://example.com", ""),
+        ("https://example.com/#hidden", ""),
+        ("https://example.com/", "hidden"),
+        ("https://hooks.slack.com/hidden", "hidden"),
+        ("https://api.telegram.org/bothidden/sendMessage", ""),
+        ("https://ntfy.sh", ""),
+        ("https://ntfy.sh/a", "hidden\nX: y"),
+        ("https://events.pagerduty.com/v2/enqueue", ""),
+        ("smtp://example.com?from=a@example.com", ""),
+        (&mail("smtp://a:hidden@", "&tls=off"), ""),
+        (&mail("smtp://a:1/hidden@", ""), ""),
+        (&mail("smtp://a:hidden@", ""), "hidden"),
+        (&mail("smtp://", ""), "hidden"),
+        (&mail("smtp://", "&password=hidden"), ""),
+        (&mail("smtp://", "%0d%0aBcc:c@example.com"), ""),
+    ] {
+        assert!(!parse(url, secret, None).expect_err(url).contains("hidden"), "{url}");
+    }
+    assert!(parse("https://example.com", "", Some(ChannelKind::Email)).is_err());
+    let spec = parse("https://example.com", "", None).unwrap();
+    assert!(parse_channel(AlertChannelSpec { ca_pem: "text".to_owned(), ..spec }, None).is_err());
+}
+
+#[tokio::test]
+async fn chats_get_bounded_text_without_markup_or_mentions() {
+    let slack = json_of(&message("https://hooks.slack.com/a", "")).await;
+    check_block(&slack["text"], 4000);
+    assert!(!slack["text"].as_str().unwrap().contains('<'));
+
+    let discord = message("https://discord.com/api/webhooks/1/a?thread_id=2", "");
+    assert_eq!(format(&discord).await.0.uri.query(), Some("thread_id=2&wait=true"));
+    let discord = json_of(&discord).await;
+    check_block(&discord["content"], 2000);
+    assert_eq!(discord["allowed_mentions"], json!({"parse": []}));
+
+    let telegram = json_of(&message("https://api.telegram.org/bot1:a/sendMessage?chat_id=-5", "")).await;
+    let text = telegram["text"].as_str().unwrap();
+    check_text(text, 4096);
+    assert_eq!(telegram["entities"], json!([{"type": "pre", "offset": 0, "length": text.encode_utf16().count()}]));
+    assert_eq!((&telegram["chat_id"], &telegram["parse_mode"]), (&json!("-5"), &Value::Null));
+
+    let (_, teams) = format(&message("https://a.logic.azure.com/a", "")).await;
+    check_text(&teams, 28_000);
+    assert!(!teams.contains("<at>") && !teams.contains("\"TextBlock\""), "{teams}");
+}
+
+#[test]
+fn text_is_cut_between_characters_at_any_limit() {
+    let message = message("https://ntfy.sh/a", "");
+    (400..1500).for_each(|limit| check_text(&message.text(limit, str::to_owned), limit));
+    (100..400).for_each(|limit| assert!(message.text(limit, str::to_owned).len() <= limit));
+}
+
+#[tokio::test]
+async fn ntfy_and_mail_get_no_added_header() {
+    let (head, body) = format(&message("https://ntfy.sh/a", "tk_a")).await;
+    check_text(&body, 4095);
+    assert!(head.headers["title"].to_str().unwrap().starts_with("=?UTF-8?B?"));
+    assert_eq!([&head.headers["priority"], &head.headers["authorization"]], ["5", "Bearer tk_a"]);
+
+    let message = message("smtp://example.com?from=a@example.com&to=b+ops@example.com,d@example.com", "");
+    let account = mail::Account::new(&secrets::parse_url(&message.channel.spec).unwrap(), "").unwrap();
+    let mail = String::from_utf8(account.compose(&message).unwrap().formatted()).unwrap();
+    let head = mail.split("\r\n\r\n").next().unwrap();
+    assert!(mail.lines().all(|line| line.len() <= 998) && !head.contains("\nBcc"), "{mail}");
+    for header in ["To: b+ops@example.com, d@example.com", "Message-ID: <msg_1@example.com>", "Date: ", "text/plain"] {
+        assert!(head.contains(header), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn pager_duty_resolves_the_incident_that_it_triggered_unless_the_swarm_is_a_copy() {
+    let mut message = message("https://events.pagerduty.com/v2/enqueue", "key");
+    let start = json_of(&message).await;
+    assert_eq!([&start["routing_key"], &start["event_action"]], ["key", "trigger"]);
+    assert_eq!([&start["payload"]["severity"], &start["payload"]["custom_details"]["fix"]], ["critical", FIX]);
+    assert!(start["payload"]["summary"].as_str().unwrap().len() <= 1024);
+    message.items[0].end = Some(ProblemEnd { at: Timestamp(0), is_removed: false });
+    message.items[0].problem.rule = Rule::NoRunningTask;
+    let end = json_of(&message).await;
+    assert_eq!((&end["event_action"], &end["dedup_key"]), (&json!("resolve"), &start["dedup_key"]));
+    message.swarm += " (restored)";
+    assert_ne!(json_of(&message).await["dedup_key"], start["dedup_key"]);
+}
+
+#[tokio::test]
+async fn a_webhook_is_signed_as_the_specification_says() {
+    let example = r#"msg_p5jXN8AQM9LWM0D4loKWxJek.1614265330.{"test": 2432232314}"#;
+    assert_eq!(formats::sign(SECRET, example).unwrap(), "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
+    let message = message("https://a:b%40@example.com/hook?c=d", SECRET);
+    let (head, body) = format(&message).await;
+    assert_eq!(head.uri, "https://example.com/hook?c=d");
+    let headers = ["authorization", "webhook-id", "webhook-timestamp", "webhook-signature"].map(|it| &head.headers[it]);
+    assert_eq!(headers, ["Basic YTpiQA==", "msg_1", "7", &formats::sign(SECRET, &format!("msg_1.7.{body}")).unwrap()]);
+    assert!(body.len() < 20_000);
+    let body = json_of(&message).await;
+    assert_eq!([&body["type"], &body["timestamp"]], ["problem.started", "1970-01-01T00:00:00Z"]);
+    assert_eq!([&body["data"]["swarm"], &body["data"]["id"], &body["data"]["fix"]], ["abc", "crash_loop:web", FIX]);
+}
+
+/// Sends a test message to a receiver that writes `greeting`, and then what `answer` returns for each line.
+async fn converse(url: &str, greeting: &str, answer: fn(&str) -> &'static str) -> (Result<(), SendError>, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let channel = message(&url.replace("HOST", &listener.local_addr().unwrap().to_string()), "").channel;
+    let message = Message::test(&Tables::default(), &channel, Timestamp(0));
+    let mut received = String::new();
+    let serve = async {
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        stream.write_all(greeting.as_bytes()).await.unwrap();
+        let mut line = String::new();
+        while stream.read_line(&mut line).await.is_ok_and(|length| length > 0) {
+            received += &line;
+            let _ = stream.write_all(answer(&std::mem::take(&mut line)).as_bytes()).await;
+        }
+    };
+    let (result, ()) = tokio::join!(send(&message), serve);
+    (result, received)
+}
+
+#[tokio::test]
+async fn only_2xx_is_success_and_an_error_has_no_secret() {
+    let url = "http://HOST/hidden";
+    let accept = |line: &str| if line == "\r\n" { "HTTP/1.1 204 OK\r\n\r\n" } else { "" };
+    assert_eq!(converse(url, "", accept).await.0, Ok(()));
+    let redirect = |line: &str| {
+        if line == "\r\n" { "HTTP/1.1 307 A\r\nLocation: /b\r\nContent-Length: 7\r\n\r\n/hidden" } else { "" }
+    };
+    let error = converse(url, "", redirect).await.0.unwrap_err().message;
+    assert!(error.contains("307") && !error.contains("hidden"), "{error}");
+    let limit = |line: &str| if line == "\r\n" { "HTTP/1.1 429 A\r\nRetry-After: 9\r\n\r\n" } else { "" };
+    assert_eq!(converse(url, "", limit).await.0.unwrap_err().retry_after, Some(Duration::from_secs(9)));
+}
+
+#[tokio::test]
+async fn a_server_without_tls_gets_mail_but_no_password() {
+    let answer = |line: &str| match line.get(..4).unwrap_or(line) {
+        "EHLO" => "250-a\r\n250 AUTH PLAIN LOGIN\r\n",
+        "MAIL" | "RCPT" | "AUTH" | ".\r\n" | "QUIT" => "250 a\r\n",
+        "DATA" => "354 a\r\n",
+        _ => "",
+    };
+    let (result, received) = converse("smtp://HOST?from=a@example.com&to=b@example.com", "220 a\r\n", answer).await;
+    assert_eq!(result, Ok(()));
+    assert!(received.contains("Subject: Info: Test of the channel"), "{received}");
+    let (result, received) = converse("smtp://a:b@HOST?from=a@example.com&to=b@example.com", "220 a\r\n", answer).await;
+    assert!(result.unwrap_err().message.contains("STARTTLS"));
+    assert!(!received.contains("AUTH") && !received.contains("MAIL"), "{received}");
+}
