@@ -53,7 +53,7 @@ pub use member_file::MemberFileError;
 pub use shoal_manager_core::store::Tables;
 pub use shoal_manager_core::{
     Change, ChangeSet, Difference, Leadership, Member, access, backups, check_request_version, needs_version_check,
-    rotation, route_backends, routes, version_skew, watch_interval,
+    problems, rotation, route_backends, routes, version_skew, watch_interval,
 };
 
 #[cfg(test)]

@@ -202,6 +202,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     requests.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
     requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(serve_users(Arc::clone(&backend)))));
     requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(routes::maintain_certificates(swarm.clone()))));
+    requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(send_notifications(swarm.clone()))));
     let metrics = metrics::serve(Arc::clone(&settings), swarm.clone(), worker.clone(), backend.image_checks());
     requests.spawn(boxed(stopping.clone().run_until_cancelled_owned(metrics)));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
@@ -362,4 +363,10 @@ impl Signals {
             _ = self.hangup.recv() => SignalAction::Reload,
         }
     }
+}
+
+/// Sends notifications whenever this node is a manager, until the swarm actor stops.
+async fn send_notifications(swarm: SwarmHandle) {
+    let memory = &shoal_manager::alerts::Memory::default();
+    swarm.with_each_manager(|manager| async move { shoal_manager::alerts::maintain(&manager, memory).await }).await;
 }
