@@ -347,7 +347,10 @@ impl Driver {
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");
                 self.state.removed_since = None;
-                self.view.send_modify(|view| view.leadership = leadership.clone());
+                self.view.send_modify(|view| {
+                    view.leadership = leadership.clone();
+                    view.leadership_since = crate::log_broker::now();
+                });
                 self.leadership.send_replace(leadership);
                 self.state.swarm_info_changed = true;
             }

@@ -17,7 +17,7 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::grpc::{LeaveRequest, LogsWanted, LogsWantedOfNode};
 use shoal_proto::model::{
     Actor, ActorKind, ClusterId, ControlError, ControlErrorKind, ControlReply, ControlRequest, LogOptions, LogRequest,
-    LogTarget, Node, NodeId, Reachability, ServiceId,
+    LogTarget, Node, NodeId, Reachability, ServiceId, Timestamp,
 };
 use tokio::sync::{broadcast, watch};
 use tokio::time::{sleep, timeout};
@@ -291,6 +291,13 @@ impl ManagerHandle {
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
+    }
+
+    /// Returns since when this manager has known of no leader, if it knows of none.
+    #[must_use]
+    pub fn leaderless_since(&self) -> Option<Timestamp> {
+        let view = self.0.view.borrow();
+        matches!(view.leadership, Leadership::Follower { leader: None }).then_some(view.leadership_since)
     }
 
     /// Subscribes to future changes of swarm objects, in log order. A lagging receiver is notified that it missed

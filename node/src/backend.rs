@@ -4,6 +4,7 @@
 //! `control` is the client for the managers. This is the only place in the daemon where errors are converted to API errors.
 
 mod access;
+mod alerts;
 mod audit;
 mod audit_copies;
 mod audit_notes;
@@ -61,6 +62,7 @@ use crate::plugins::ManagedPlugins;
 use crate::settings::Settings;
 use crate::swarm::SwarmHandle;
 use access::Access;
+use alerts::Alerts;
 use audit::Audit;
 use build::Builds;
 use containers::Containers;
@@ -146,6 +148,7 @@ impl Daemon {
 
         let api = Arc::new(Backend {
             access: access.clone(),
+            alerts: Arc::new(Alerts { swarm: swarm.clone() }),
             audit: audit.clone(),
             buildkit: builds.clone(),
             builds,

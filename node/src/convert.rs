@@ -4,6 +4,7 @@
 //! ([`ValidationError`]); nothing is dropped silently. On output, every field is filled as Docker fills it, so a client
 //! that reads an object, changes one field and sends it back changes only that field.
 
+mod alert;
 mod availability;
 mod ca;
 mod cluster;
@@ -51,6 +52,7 @@ mod validation;
 mod volume;
 mod volume_record;
 
+pub(crate) use alert::{channel, problem, silence, swarm_summary};
 pub use availability::availability;
 pub use ca::{RootCas, rotation_target};
 pub use cluster::{cluster_info, cluster_spec, join_tokens};

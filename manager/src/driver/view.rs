@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_manager_core::{Leadership, Member};
-use shoal_proto::model::Cluster;
+use shoal_proto::model::{Cluster, Timestamp};
 
 /// Published whenever it changes. On a follower it may lag behind the leader.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     pub(crate) leadership: Leadership,
+    /// When `leadership` last changed, or the manager started.
+    pub(crate) leadership_since: Timestamp,
     /// The cluster object; `None` until it has been replicated.
     pub(crate) cluster: Option<Arc<Cluster>>,
     /// All managers, this one included.
@@ -26,6 +28,7 @@ impl Default for View {
     fn default() -> Self {
         Self {
             leadership: Leadership::Follower { leader: None },
+            leadership_since: crate::log_broker::now(),
             cluster: None,
             members: Vec::new(),
             voters: Vec::new(),

@@ -5,6 +5,7 @@
 //! keys, malformed JSON and invalid queries.
 
 mod access;
+mod alerts;
 mod build;
 mod buildkit;
 mod files;
@@ -40,6 +41,7 @@ use crate::types::{
     VolumeListResponse,
 };
 pub use access::*;
+pub use alerts::*;
 pub use build::*;
 pub use buildkit::*;
 pub use files::*;
@@ -59,6 +61,7 @@ pub use usage::*;
 /// Everything that the server calls: one part for each area of the API.
 pub struct Backend {
     pub access: Arc<dyn AccessBackend>,
+    pub alerts: Arc<dyn AlertBackend>,
     pub audit: Arc<dyn AuditBackend>,
     pub buildkit: Arc<dyn BuildKitBackend>,
     pub builds: Arc<dyn BuildBackend>,

@@ -7,11 +7,11 @@ use shoal_api::{ApiError, Caller, CallerKind, ErrorKind};
 use shoal_collections::SortedMap;
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
-    Actor, ActorKind, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume, ErrorCode,
-    Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView,
-    ProtectionView, RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId,
-    ServiceView, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter, UserId, UserKey, Volume, VolumeOperation,
-    VolumeRecordView, VolumeSpec, WhatIf,
+    Actor, ActorKind, AlertChannel, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume,
+    ErrorCode, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView,
+    ProblemView, ProtectionView, RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
+    ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter,
+    Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
 };
 use shoal_syntax::access::Right;
 
@@ -248,6 +248,18 @@ impl ControlClient {
 
     pub(super) async fn protections(&self, request: ControlRequest) -> Result<Vec<ProtectionView>, ApiError> {
         call!(self, request, ControlReply::Protections(views) => views)
+    }
+
+    /// Only the leader has to support this request, so the caller checks the version.
+    pub(super) async fn problems(&self, since: Option<Timestamp>) -> Result<Vec<ProblemView>, ApiError> {
+        match self.send(ControlRequest::ListProblems { since }).await? {
+            ControlReply::Problems(views) => Ok(views),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn alerts(&self, request: ControlRequest) -> Result<(Vec<AlertChannel>, Vec<Silence>), ApiError> {
+        call!(self, request, ControlReply::Alerts { channels, silences } => (channels, silences))
     }
 
     pub(super) async fn moves(&self, request: ControlRequest) -> Result<Vec<MoveView>, ApiError> {

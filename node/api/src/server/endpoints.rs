@@ -8,8 +8,8 @@ use shoal_syntax::access::Right;
 
 use super::endpoint::{Endpoint, Exchange, Mode, Target};
 use super::{
-    attach, audit, backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec, files,
-    http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, protection,
+    alerts, attach, audit, backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec,
+    files, http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, protection,
     releases, secrets, services, swarm, swarm_usage, swarm_volumes, system, tasks, usage, users,
 };
 
@@ -70,6 +70,16 @@ endpoints! {
     GET    "/shoal/node/stats" Administer Node => swarm_usage::node_stats;
     POST   "/shoal/plan" View Stacks => dry_run::plan, Quiet;
     GET    "/shoal/survive" View Swarm => dry_run::survive;
+
+    // Problems and notifications
+    GET    "/shoal/problems" View Stacks => alerts::problems;
+    GET    "/shoal/alerts/channels" Administer Swarm => alerts::channels;
+    POST   "/shoal/alerts/channels" Administer Swarm => alerts::add_channel;
+    DELETE "/shoal/alerts/channels/{name}" Administer Swarm => alerts::remove_channel;
+    POST   "/shoal/alerts/channels/{name}/test" Administer Swarm => alerts::test_channel;
+    GET    "/shoal/alerts/silences" View Stacks => alerts::silences;
+    POST   "/shoal/alerts/silences" Operate Stacks => alerts::add_silence;
+    DELETE "/shoal/alerts/silences/{id}" Operate Stacks => alerts::remove_silence;
 
     // Services and tasks
     GET    "/services" View Stacks => services::list, Discovery;

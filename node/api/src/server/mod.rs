@@ -5,6 +5,7 @@
 //! On a manager, `relay` forwards requests for
 //! the containers of tasks to their nodes, where [`PeerServer`] serves them.
 
+mod alerts;
 mod app;
 mod attach;
 mod audit;

@@ -6,6 +6,7 @@
 //! nanoseconds, sizes in bytes, and CPUs in billionths.
 
 mod access;
+mod alert;
 mod auth;
 mod backup;
 mod base64_bytes;
@@ -53,6 +54,7 @@ mod volume;
 mod volume_records;
 
 pub use access::{AuditEntry, AuditLog, AuditResult, LoginRequest, User, UserCredentials};
+pub use alert::{Channel, ChannelRequest, Silence};
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
 pub use base64_bytes::Base64Bytes;
@@ -102,7 +104,7 @@ pub use plugin::{
     PluginNetwork, PluginRootFs, PluginSettings, PluginUser,
 };
 pub use port::{PortConfig, PortProtocol, PublishMode};
-pub use problem::{Problem, ProblemList, ProblemSubject};
+pub use problem::{Problem, ProblemList, ProblemSubject, SwarmSummary};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};
 pub use protection::{EndedActivity, Protection, RecoveryPoint, RunningActivity, StoredBackup};
 pub use release::{

@@ -12,6 +12,26 @@ use super::json::unset;
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProblemList {
     pub problems: Vec<Problem>,
+    /// Set with `summary=1`, if the swarm has a leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub summary: Option<SwarmSummary>,
+}
+
+/// Counts of the objects that the caller may see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SwarmSummary {
+    pub nodes: usize,
+    pub nodes_ready: usize,
+    pub managers: usize,
+    pub managers_reachable: usize,
+    /// Jobs do not count.
+    pub services: usize,
+    /// The services that run all their tasks.
+    pub services_complete: usize,
+    /// Set only for an administrator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub channels: Option<usize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

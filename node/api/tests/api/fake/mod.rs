@@ -2,6 +2,7 @@
 //! processes. It records every call, so that tests can check how the server parsed a request.
 
 mod access;
+mod alerts;
 mod build;
 mod buildkit;
 mod containers;
@@ -78,6 +79,7 @@ impl Fake {
     pub(crate) fn backend(self: &Arc<Self>) -> Arc<Backend> {
         Arc::new(Backend {
             access: self.clone(),
+            alerts: self.clone(),
             audit: self.clone(),
             buildkit: self.clone(),
             builds: self.clone(),

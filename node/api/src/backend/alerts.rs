@@ -1,0 +1,20 @@
+//! The backend trait for problems, and for the channels and silences of their notifications.
+
+use shoal_async_trait::async_trait;
+
+use crate::ApiError;
+use crate::types::{Channel, ChannelRequest, ProblemList, Silence, Timestamp};
+
+#[async_trait]
+pub trait AlertBackend: Send + Sync {
+    /// Also works without a leader, but then returns no summary.
+    async fn problems(&self, since: Option<Timestamp>, with_summary: bool) -> Result<ProblemList, ApiError>;
+    async fn channels(&self) -> Result<Vec<Channel>, ApiError>;
+    async fn add_channel(&self, request: ChannelRequest) -> Result<Channel, ApiError>;
+    async fn remove_channel(&self, name: &str) -> Result<(), ApiError>;
+    /// Sends a message, and fails with the receiver's answer unless it is accepted.
+    async fn test_channel(&self, name: &str) -> Result<(), ApiError>;
+    async fn silences(&self) -> Result<Vec<Silence>, ApiError>;
+    async fn add_silence(&self, request: Silence) -> Result<Silence, ApiError>;
+    async fn remove_silence(&self, id: &str) -> Result<(), ApiError>;
+}

@@ -1,0 +1,78 @@
+//! The channels to which problems are announced, and silences.
+
+use serde::{Deserialize, Serialize};
+use shoal_syntax::problem::{ChannelKind, Severity};
+
+use super::Timestamp;
+use super::json::unset;
+
+/// The body of `POST /shoal/alerts/channels`. The URL and the password are secrets.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ChannelRequest {
+    pub name: String,
+    #[serde(rename = "URL")]
+    pub url: String,
+    /// By default, the URL tells the kind.
+    pub kind: Option<ChannelKind>,
+    pub password: String,
+    /// Root certificates in PEM.
+    #[serde(rename = "CA")]
+    pub ca: String,
+    pub stacks: Vec<String>,
+    pub severity: Severity,
+    pub releases: bool,
+}
+
+/// An entry of `GET /shoal/alerts/channels`, and the response to adding one.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Channel {
+    pub name: String,
+    pub kind: ChannelKind,
+    /// The part of the URL that is not secret.
+    pub destination: String,
+    pub stacks: Vec<String>,
+    pub severity: Severity,
+    pub releases: bool,
+    /// Why deliveries fail, until one succeeds.
+    #[serde(skip_serializing_if = "unset")]
+    pub error: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<Timestamp>,
+    /// Set only in the response to adding a webhook without a password.
+    #[serde(skip_serializing_if = "unset")]
+    pub signing_secret: String,
+}
+
+/// An entry of `GET /shoal/alerts/silences`, and the body of `POST`. It matches the problems that match each of
+/// `problem`, `stack`, `service` and `node` that is not empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Silence {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// A rule, or a problem's ID.
+    pub problem: String,
+    pub stack: String,
+    pub service: String,
+    pub node: String,
+    pub comment: String,
+    /// Only in a request.
+    #[serde(skip_serializing_if = "unset")]
+    pub duration: u64,
+    pub until: Timestamp,
+    pub author: String,
+}
+
+impl std::fmt::Debug for ChannelRequest {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("ChannelRequest")
+    }
+}
+
+impl std::fmt::Debug for Channel {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Channel").field("name", &self.name).finish_non_exhaustive()
+    }
+}
