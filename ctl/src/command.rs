@@ -9,6 +9,7 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::alert::AlertCommand;
 use crate::audit::{AuditArgs, audit};
 use crate::backup::BackupCommand;
 use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
@@ -29,6 +30,7 @@ use crate::secret_config::{ConfigCommand, SecretCommand};
 use crate::service::ServiceCommand;
 use crate::simulate::{SimulateArgs, simulate};
 use crate::stack::{ComposeArgs, DownArgs, StackCommand, UpArgs, down, up};
+use crate::status::{StatusArgs, status};
 use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
 use crate::transport::select::ConnectionFlags;
@@ -57,6 +59,11 @@ pub(crate) enum Command {
     Down(DownArgs),
     /// Manage the Compose project in this directory, across all nodes
     Compose(Box<ComposeArgs>),
+    /// Show the swarm's health, and each problem with its cause and fix
+    Status(StatusArgs),
+    /// Manage notifications of problems
+    #[command(subcommand)]
+    Alert(AlertCommand),
     /// Manage the swarm
     #[command(subcommand)]
     Swarm(SwarmCommand),
@@ -243,6 +250,8 @@ impl Command {
             Self::Up(args) => up(args, client).await,
             Self::Down(args) => down(args, client).await,
             Self::Compose(args) => args.run(client).await,
+            Self::Status(args) => status(args, client).await,
+            Self::Alert(command) => command.run(client).await,
             Self::Swarm(command) => command.run(client).await,
             Self::Node(command) => command.run(client).await,
             Self::Service(command) => command.run(client).await,

@@ -29,6 +29,10 @@ pub(crate) use transport::{AddressOrigin, FrameError, HostError};
 pub(crate) const EXIT_SUCCESS: u8 = 0;
 /// The command failed, its arguments conflict, or a service did not converge.
 pub(crate) const EXIT_FAILED: u8 = 1;
+/// `status`: the worst problem is a warning.
+pub(crate) const EXIT_WARNING: u8 = 2;
+/// `status`: a problem is critical.
+pub(crate) const EXIT_CRITICAL: u8 = 3;
 /// The template of `info` or `events` is invalid. Matches Docker.
 pub(crate) const EXIT_FORMAT: u8 = 64;
 /// A flag is invalid, or `run` itself failed. Matches Docker, which leaves lower codes to the container's command.

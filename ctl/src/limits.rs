@@ -198,6 +198,12 @@ pub(crate) const RELEASE_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often `route logs --follow` asks for new requests.
 pub(crate) const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(500);
 
+/// With more problems, `status` shows only one of each rule in full, so that it fits on 24 lines.
+pub(crate) const STATUS_PROBLEMS_IN_FULL: usize = 4;
+
+/// The number of names that `status` lists on one line.
+pub(crate) const STATUS_NAMES_MAX: usize = 5;
+
 /// How long `explain` waits for the addresses of a host.
 pub(crate) const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 

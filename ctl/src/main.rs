@@ -3,6 +3,7 @@
 //! Each management command has a module (`swarm`, `node`, `service`, ...). `flags` parses flag values, `output` formats
 //! results, `transport` connects to the daemon, `follow` waits for operations, and `error` defines errors and exit codes.
 
+mod alert;
 mod archive;
 mod audit;
 mod backup;
@@ -32,6 +33,7 @@ mod service;
 mod shoald;
 mod simulate;
 mod stack;
+mod status;
 mod swarm;
 mod system;
 mod terminal;

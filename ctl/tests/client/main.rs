@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a panic in a helper is the right way to fail the test")]
 
+mod alerts;
 mod backups;
 mod compose_commands;
 mod containers;

@@ -1,0 +1,255 @@
+//! `shoal alert`: the channels to which problems are announced, and silences. No message repeats a URL or a password.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use shoal_api::types::{Channel, ChannelRequest, Silence};
+use shoal_syntax::problem::{ChannelKind, Severity};
+
+use crate::error::{EXIT_SUCCESS, Error, try_each};
+use crate::flags::duration::PositiveNanoseconds;
+use crate::flags::enum_value::parse_enum;
+use crate::flags::pem::pem_file;
+use crate::input::{read_hidden, read_text};
+use crate::limits::KEY_BYTES_MAX;
+use crate::output::console::{note, print_line};
+use crate::output::{ListFormat, Listing, Row, human};
+use crate::transport::Client;
+
+const CHANNELS: &str = "/shoal/alerts/channels";
+const SILENCES: &str = "/shoal/alerts/silences";
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum AlertCommand {
+    /// Add a channel that is notified of problems
+    #[command(visible_alias = "create")]
+    Add(AddArgs),
+    /// List channels, with the error of each that fails
+    #[command(visible_alias = "list")]
+    Ls(ListFormat),
+    /// Remove channels
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Hold back the notifications of matching problems, or of all, for a time
+    Silence(SilenceArgs),
+    /// Send a test message to a channel
+    Test { name: String },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct AddArgs {
+    name: String,
+    /// The receiver's URL, a file that contains it, or - for STDIN
+    url: String,
+    /// The format, if the URL does not tell it ("slack", "discord", "teams", "telegram", "ntfy", "pagerduty", "email", "webhook")
+    #[arg(long, value_name = "kind", value_parser = parse_enum::<ChannelKind>)]
+    kind: Option<ChannelKind>,
+    /// Send no messages, but request the URL regularly, so that its receiver notices if the swarm is gone
+    #[arg(long, conflicts_with_all = ["kind", "stack", "severity", "releases"])]
+    heartbeat: bool,
+    /// Only the problems of these stacks
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    stack: Vec<String>,
+    /// The lowest severity that is sent ("info", "warning", "critical") (default "warning")
+    #[arg(long, value_name = "severity", value_parser = parse_enum::<Severity>)]
+    severity: Option<Severity>,
+    /// Also announce successful releases
+    #[arg(long)]
+    releases: bool,
+    /// Take the password, token or signing secret from STDIN, after the URL if that is there too
+    #[arg(long, conflicts_with = "password_file")]
+    password_stdin: bool,
+    /// Read the password, token or signing secret from a file
+    #[arg(long, value_name = "file")]
+    password_file: Option<PathBuf>,
+    /// PEM file with the CA of a receiver that the managers do not trust
+    #[arg(long, value_name = "file", value_parser = pem_file)]
+    ca: Option<String>,
+}
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct SilenceArgs {
+    #[command(subcommand)]
+    command: Option<SilenceCommand>,
+    /// How long the silence lasts, such as 2h
+    #[arg(long = "for", value_name = "duration", required = true)]
+    duration: Option<PositiveNanoseconds>,
+    /// Only this rule, such as node_down, or the problem with this ID
+    #[arg(long, value_name = "string")]
+    problem: Option<String>,
+    /// Only the problems of this stack
+    #[arg(long, value_name = "name")]
+    stack: Option<String>,
+    /// Only the problems of this service
+    #[arg(long, value_name = "name")]
+    service: Option<String>,
+    /// Only the problems of this node
+    #[arg(long, value_name = "name")]
+    node: Option<String>,
+    /// The reason, for others to read
+    #[arg(long, value_name = "string")]
+    comment: Option<String>,
+}
+
+#[derive(Subcommand, Debug)]
+enum SilenceCommand {
+    /// List silences
+    #[command(visible_alias = "list")]
+    Ls(ListFormat),
+    /// End silences
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+}
+
+impl AlertCommand {
+    pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        let outcome = match self {
+            Self::Add(args) => add(args, client).await,
+            Self::Ls(format) => list_channels(&format, client).await,
+            Self::Rm { names } => remove(client, CHANNELS, &names, "remove the channel").await,
+            Self::Silence(args) => match &args.command {
+                None => silence(args, client).await,
+                Some(SilenceCommand::Ls(format)) => list_silences(format, client).await,
+                Some(SilenceCommand::Rm { ids }) => remove(client, SILENCES, ids, "end the silence").await,
+            },
+            Self::Test { name } => {
+                let sent = client.post(format!("{CHANNELS}/{name}/test"), "test the channel").done().await;
+                sent.and_then(|()| print_line(&format!("The receiver of {name} accepted the test message.")))
+            }
+        };
+        outcome.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
+    }
+}
+
+async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
+    let url = match args.url.as_str() {
+        "-" => read_hidden("URL:")?,
+        url if url.contains("://") => url.to_owned(),
+        path if Path::new(path).exists() => read_text(Path::new(path), KEY_BYTES_MAX)?,
+        _ => {
+            return Err(Error::usage("the URL has no scheme and is not a file", "start it with https://, for example"));
+        }
+    };
+    let password = match &args.password_file {
+        Some(path) => Some(read_text(path, KEY_BYTES_MAX)?),
+        None if args.password_stdin => Some(read_hidden("Password:")?),
+        None => None,
+    };
+    let password = password.as_deref().map(|text| text.trim_end_matches(['\r', '\n']));
+    if password == Some("") {
+        return Err(Error::usage("the password is empty", "give it as one line, or omit the flag"));
+    }
+    let request = ChannelRequest {
+        name: args.name,
+        url: url.trim().to_owned(),
+        kind: if args.heartbeat { Some(ChannelKind::Heartbeat) } else { args.kind },
+        password: password.unwrap_or_default().to_owned(),
+        ca: args.ca.unwrap_or_default(),
+        stacks: args.stack,
+        severity: args.severity.unwrap_or_default(),
+        releases: args.releases,
+    };
+    let channel: Channel = client.post(CHANNELS, "add the channel").json(&request).fetch().await?;
+    note(&format!(
+        "Added the {} channel {name}. Try it with `shoal alert test {name}`.",
+        channel.kind,
+        name = channel.name
+    ));
+    if channel.signing_secret.is_empty() {
+        return Ok(());
+    }
+    note("Its requests are signed with this secret, which is not shown again:");
+    print_line(&channel.signing_secret)
+}
+
+async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error> {
+    let channels: Vec<Channel> = client.get(CHANNELS, "list the channels").fetch().await?;
+    let row = |channel: Channel| {
+        Row::default()
+            .with("Name", channel.name)
+            .with("Kind", channel.kind.to_string())
+            .with("Destination", channel.destination)
+            .with("Stacks", channel.stacks.join(","))
+            .with("Severity", channel.severity.to_string())
+            .with_flag("Releases", channel.releases)
+            .with("Error", channel.error)
+            .with("FailingSince", channel.failing_since.map(|since| human::timestamp(since.0)).unwrap_or_default())
+    };
+    format.print(&Listing {
+        table: vec![
+            ("Name", "NAME"),
+            ("Kind", "KIND"),
+            ("Destination", "DESTINATION"),
+            ("Stacks", "STACKS"),
+            ("Severity", "SEVERITY"),
+            ("Releases", "RELEASES"),
+            ("Error", "ERROR"),
+        ],
+        extra_columns: vec![("FailingSince", "FAILING SINCE")],
+        identifier: "Name",
+        rows: channels.into_iter().map(row).collect(),
+    })
+}
+
+async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
+    // An unset variable in a script would otherwise silence more than was meant.
+    if [&args.problem, &args.stack, &args.service, &args.node].iter().any(|value| value.as_deref() == Some("")) {
+        return Err(Error::usage("--problem, --stack, --service or --node is empty", "give a name, or omit the flag"));
+    }
+    let request = Silence {
+        problem: args.problem.unwrap_or_default(),
+        stack: args.stack.unwrap_or_default(),
+        service: args.service.unwrap_or_default(),
+        node: args.node.unwrap_or_default(),
+        comment: args.comment.unwrap_or_default(),
+        duration: args.duration.map_or(0, |duration| duration.0.unsigned_abs()),
+        ..Silence::default()
+    };
+    let added: Silence = client.post(SILENCES, "add the silence").json(&request).fetch().await?;
+    print_line(&added.id)
+}
+
+async fn list_silences(format: &ListFormat, client: &Client) -> Result<(), Error> {
+    let silences: Vec<Silence> = client.get(SILENCES, "list the silences").fetch().await?;
+    let row = |silence: Silence| {
+        Row::default()
+            .with("ID", silence.id)
+            .with("Problem", silence.problem)
+            .with("Stack", silence.stack)
+            .with("Service", silence.service)
+            .with("Node", silence.node)
+            .with("Until", human::timestamp_unix(silence.until.0.unix_timestamp()))
+            .with("Author", silence.author)
+            .with("Comment", silence.comment)
+    };
+    format.print(&Listing {
+        table: vec![
+            ("ID", "ID"),
+            ("Problem", "PROBLEM"),
+            ("Stack", "STACK"),
+            ("Service", "SERVICE"),
+            ("Node", "NODE"),
+            ("Until", "UNTIL"),
+            ("Author", "AUTHOR"),
+            ("Comment", "COMMENT"),
+        ],
+        extra_columns: Vec::new(),
+        identifier: "ID",
+        rows: silences.into_iter().map(row).collect(),
+    })
+}
+
+async fn remove(client: &Client, path: &str, names: &[String], action: &'static str) -> Result<(), Error> {
+    let remove_one = async |name: &str| {
+        client.delete(format!("{path}/{name}"), action).done().await.map_err(Error::or_unsupported)?;
+        print_line(name)
+    };
+    Error::all(try_each(names, remove_one).await.1)
+}
