@@ -6,7 +6,9 @@ use shoal_manager_core::dry_run;
 use shoal_manager_core::limits::DRY_RUN_TASKS_MAX;
 use shoal_manager_core::reconcile::membership::{MemberHealth, MembersView};
 use shoal_manager_core::store::Tables;
-use shoal_proto::model::{ControlReply, ControlRequest, Node, Reachability, ServiceView, Survival, Task, Timestamp};
+use shoal_proto::model::{
+    ControlReply, ControlRequest, Node, ProblemView, Reachability, ServiceView, Survival, Task, Timestamp,
+};
 
 use crate::driver::CommitLatency;
 use crate::handle::ManagerHandle;
@@ -16,6 +18,8 @@ use crate::handle::ManagerHandle;
 pub struct LeaderSnapshot {
     /// The services, with the task counts that `service ls` shows.
     pub services: Vec<ServiceView>,
+    /// The current problems. A request without a caller gets each one, even if another explains it.
+    pub problems: Vec<ProblemView>,
     tables: Tables,
     members: MembersView,
 }
@@ -32,6 +36,8 @@ impl ManagerHandle {
         else {
             return None;
         };
+        let request = ControlRequest::ListProblems { since: None };
+        let (ControlReply::Problems(problems), _) = self.call_locally(request, None).await.ok()? else { return None };
         let tables = self.mailbox().snapshot(index).await.ok()??.into_tables();
         let status = self.local_status();
         let mut members = MembersView { own: status.raft_id, ..MembersView::default() };
@@ -39,7 +45,7 @@ impl ManagerHandle {
             let reachable = voter.reachability == Reachability::Reachable;
             members.voters.insert(voter.member.raft_id, MemberHealth { reachable, lag: 0 });
         }
-        Some(LeaderSnapshot { services, tables, members })
+        Some(LeaderSnapshot { services, problems, tables, members })
     }
 
     /// Returns the latencies of the commits that this manager has made as the leader.

@@ -12,6 +12,7 @@ mod left_behind;
 mod local_node;
 mod node_loss;
 mod pending;
+mod problems;
 mod protection;
 mod recent;
 mod routes;
@@ -46,6 +47,7 @@ use history::History;
 use left_behind::LeftBehindSeries;
 use local_node::{LocalNodeSeries, RaftSample};
 use node_loss::NodeLossCache;
+use problems::ProblemSeries;
 use protection::ProtectionSeries;
 use recent::Recent;
 use routes::{ProxySeries, RouteSeries};
@@ -111,7 +113,8 @@ impl server::Source for Sources {
         let mut registry = Registry::default();
         // Read last, because leadership may have changed during the wait.
         registry.register_collector(Box::new(self.local_node(ports, disks).await));
-        if let Some((services, nodes)) = leader {
+        if let Some((services, nodes, problems)) = leader {
+            registry.register_collector(Box::new(problems));
             registry.register_collector(Box::new(services));
             registry.register_collector(Box::new(nodes));
             if let Some((left_behind, routes, protection)) = stored.map(Arc::unwrap_or_clone) {
@@ -130,7 +133,7 @@ impl server::Source for Sources {
 
 impl Sources {
     /// Returns the swarm-wide series if this node is the leader.
-    async fn leader(&self) -> Option<(ServiceSeries, SwarmNodeSeries)> {
+    async fn leader(&self) -> Option<(ServiceSeries, SwarmNodeSeries, ProblemSeries)> {
         let manager = self.swarm.view().manager.clone();
         let take = async { manager.as_ref()?.leader_snapshot().await };
         let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take)).await.ok()?;
@@ -143,7 +146,7 @@ impl Sources {
         let pending = snapshot.pending_tasks().map(|task| &**task);
         let services = ServiceSeries::new(&snapshot.services, pending, &self.history, &node_loss, &self.image_checks);
         let nodes = SwarmNodeSeries::new(snapshot.nodes().cloned(), snapshot.voters(), node_loss);
-        Some((services, nodes))
+        Some((services, nodes, ProblemSeries(snapshot.problems.clone())))
     }
 
     async fn proxy(&self) -> Option<ProxySeries> {

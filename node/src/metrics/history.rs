@@ -8,8 +8,9 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_collections::SortedMap;
+use shoal_manager::problems::{is_restarted, last_run};
 use shoal_manager::{Change, ChangeSet, Difference, ManagerHandle};
-use shoal_proto::model::{RestartCondition, RunEnd, RunOutcome, Service, ServiceId, Task, TaskState, Timestamp};
+use shoal_proto::model::{RunEnd, RunOutcome, Service, ServiceId, Task, TaskState, Timestamp};
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::swarm::{SwarmHandle, now};
@@ -30,10 +31,8 @@ impl ServiceHistory {
             if end.outcome == RunOutcome::Complete {
                 self.last_success = self.last_success.max(Some(end.at));
             }
-            if self.last_run.is_none_or(|last| last.at <= end.at) {
-                self.last_run = Some(end);
-            }
         }
+        self.last_run = self.last_run.into_iter().chain(last_run(service)).max_by_key(|end| end.at);
     }
 }
 
@@ -94,18 +93,12 @@ impl History {
 
 /// Returns whether a task that should run has ended on its own, in a way for which its restart policy replaces it.
 fn causes_restart(before: &Task, after: &Task) -> bool {
-    let condition = after.spec.restart.condition;
-    let is_replaced = match after.status.state {
-        TaskState::Failed | TaskState::Rejected => condition != RestartCondition::None,
-        TaskState::Complete => condition == RestartCondition::Any && after.job_iteration.is_none(),
-        _ => false,
-    };
-    is_replaced && before.desired <= TaskState::Complete && !before.status.state.is_terminal()
+    is_restarted(after) && before.desired <= TaskState::Complete && !before.status.state.is_terminal()
 }
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::{CronState, JobRun, Version};
+    use shoal_proto::model::{CronState, JobRun, RestartCondition, Version};
 
     use super::*;
     use crate::convert::testing::{service, task};

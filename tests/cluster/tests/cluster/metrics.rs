@@ -44,6 +44,7 @@ fn prometheus_scrapes_a_swarm_and_alerts_when_a_host_is_cut_off() {
     let swarm = Swarm::with_flags(Client::Shoal, 3, 0, &["--metrics-addr=:9323"]);
     let registry = swarm.start_registry();
     let (shell, web) = (registry.push_shell("shell", "1"), registry.push_web("web", "1"));
+    swarm.cli_ok("swarm update --label-add shoal.alert-delay=2s");
     let prometheus = deploy_monitoring(&swarm, &shell);
     start_workloads(&swarm, &shell, &web);
     prometheus.expect(r#"sum(up{job="shoal", hostname=~"host[123]"})"#, 3);
@@ -158,6 +159,8 @@ fn check_services(prometheus: &Prometheus) {
     prometheus.expect(r#"shoal_service_replicas_running{service="shop_web"}"#, 3);
     prometheus.expect(r#"shoal_service_replicas_running{service="shop_big"}"#, 0);
     prometheus.expect(r#"shoal_service_tasks_pending{service="shop_big", reason="resources"}"#, 2);
+    let problem = r#"rule="no_running_task", severity="critical", kind="service", name="shop_big", stack="shop""#;
+    prometheus.expect(&format!(r#"shoal_problem{{{problem}, state="firing"}}"#), 1);
     prometheus.expect(CRASHES, 3);
     prometheus.expect(r#"shoal_service_restarts_total{service="shop_web"}"#, 0);
     prometheus.expect_true(r#"abs(time() - shoal_job_last_success_timestamp_seconds{service="good"}) < 3600"#);
