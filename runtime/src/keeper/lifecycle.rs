@@ -229,7 +229,10 @@ impl Keeper {
     /// Records the exit status and notifies clients.
     fn record_exit(&mut self, container: &mut Container, termination: Termination) {
         let location = self.host.locate(&container.record.cgroup);
-        let oom_killed = container.record.memory_limited && cgroup::oom_kills(&location) > 0;
+        // Without a limit, the host can still have run out of memory. The kernel then sends SIGKILL.
+        let may_be_killed = container.record.memory_limited || termination.code() == 128 + libc::SIGKILL;
+        let oom_kills = if may_be_killed { cgroup::oom_kills(&location) } else { 0 };
+        let oom_killed = container.record.memory_limited && oom_kills > 0;
         if container.record.host_pids {
             self.kill_members(container);
         }
@@ -255,7 +258,7 @@ impl Keeper {
             eprintln!("failed to record the exit of {}: {error}", container.record.id);
         }
         let id = container.record.id.clone();
-        if oom_killed && container.oom_kills == 0 {
+        if oom_kills > container.oom_kills {
             self.broadcast(&Event::OomKilled { id: id.clone() });
         }
         self.broadcast(&Event::Exited { id, status });

@@ -121,6 +121,14 @@ fn oom_kills_are_reported() {
         "{stats:?}"
     );
     assert!(stats.pids.is_some_and(|pids| pids > 0), "{stats:?}");
+    // The first process is killed after its child.
+    let mut twice = fixture.shell("twice", "/bin/eat 100; sleep 1; exec /bin/eat 100");
+    twice.resources = spec.resources.clone();
+    fixture.keeper.run(&twice).unwrap();
+    for _ in 0..2 {
+        fixture
+            .wait_event("OOM event", |event| matches!(event, Event::OomKilled { id } if *id == twice.id).then_some(()));
+    }
     let mut enough = fixture.container("enough", &["/bin/eat", "20"]);
     enough.resources = spec.resources;
     assert!(!fixture.run_to_exit(&enough).oom_killed);
