@@ -96,6 +96,20 @@ impl KernelFile {
         std::str::from_utf8(&buffer[..length]).map_err(io::Error::other)
     }
 
+    fn read_if<'a>(&mut self, is_wanted: bool, buffer: &'a mut Vec<u8>) -> io::Result<&'a str> {
+        if is_wanted { self.read(buffer) } else { Ok("") }
+    }
+
+    /// Reads a file, and closes it again unless `keep` is set or it was open before.
+    fn read_and_keep<'a>(&mut self, keep: bool, buffer: &'a mut Vec<u8>) -> io::Result<&'a str> {
+        let stays_open = keep || self.is_open();
+        let text = self.read(buffer);
+        if !stays_open {
+            self.file = None;
+        }
+        text
+    }
+
     pub fn is_open(&self) -> bool {
         self.file.is_some()
     }
@@ -155,9 +169,19 @@ impl CgroupMeter {
     /// # Errors
     /// Fails if the cgroup has been removed.
     pub fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+        self.read_files(true, buffer)
+    }
+
+    /// Like [`Self::read`], but keeps only four files open. The processes and the CPU quota are zero, and on v1
+    /// also the I/O operations and the CPU's modes.
+    pub fn read_main(&mut self, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+        self.read_files(false, buffer)
+    }
+
+    fn read_files(&mut self, all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
         match &mut self.0 {
-            Files::V1(files) => read_v1(files, buffer),
-            Files::V2(files) => read_v2(files, buffer),
+            Files::V1(files) => read_v1(files, all, buffer),
+            Files::V2(files) => read_v2(files, all, buffer),
         }
     }
 
@@ -170,19 +194,23 @@ impl CgroupMeter {
     }
 }
 
-fn read_v1(files: &mut [KernelFile; V1_FILES.len()], buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [memory, memory_stat, oom, io_bytes, io_operations, pids, cpu_stat, quota, period, cpu_modes, cpu] = files;
     let io_counts = |text: &str| [" Read ", " Write "].map(|marker| sum_over_devices(text, marker).unwrap_or(0));
     let [bytes_read, bytes_written] = io_counts(io_bytes.read(buffer)?);
-    let [reads, writes] = io_counts(io_operations.read(buffer)?);
+    let [reads, writes] = io_counts(io_operations.read_if(all, buffer)?);
     let [memory_cache, memory_anonymous, memory_inactive_file] =
         values(memory_stat.read(buffer)?, ["total_cache", "total_rss", "total_inactive_file"]);
     let [periods, throttled_periods, throttled_time] =
-        values(cpu_stat.read(buffer)?, ["nr_periods", "nr_throttled", "throttled_time"]);
+        values(cpu_stat.read_and_keep(all, buffer)?, ["nr_periods", "nr_throttled", "throttled_time"]);
     // Only a cgroup that has had a limit has periods.
-    let limit = if periods > 0 { number(quota.read(buffer)?).zip(number(period.read(buffer)?)) } else { None };
+    let limit = match periods {
+        0 => None,
+        _ if all => number(quota.read(buffer)?).zip(number(period.read(buffer)?)),
+        _ => Some((0, 0)),
+    };
     let [cpu_user, cpu_kernel] =
-        values(cpu_modes.read(buffer)?, ["user", "system"]).map(|ticks| ticks * NANOS_PER_TICK);
+        values(cpu_modes.read_if(all, buffer)?, ["user", "system"]).map(|ticks| ticks * NANOS_PER_TICK);
     Ok(CgroupUsage {
         cpu_user,
         cpu_kernel,
@@ -197,18 +225,18 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], buffer: &mut Vec<u8>) -> io
         memory_inactive_file,
         memory_anonymous,
         memory_cache,
-        oom_kills: keyed(oom.read(buffer)?, "oom_kill").unwrap_or(0),
+        oom_kills: keyed(oom.read_and_keep(all, buffer)?, "oom_kill").unwrap_or(0),
         bytes_read,
         bytes_written,
         reads,
         writes,
-        pids: number(pids.read(buffer)?).unwrap_or(0),
+        pids: number(pids.read_if(all, buffer)?).unwrap_or(0),
         // Last, to notice a cgroup that was removed before its other files were opened.
         cpu_total: number(cpu.read(buffer)?).ok_or(io::ErrorKind::NotFound)?,
     })
 }
 
-fn read_v2(files: &mut [KernelFile; V2_FILES.len()], buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [memory, memory_stat, memory_events, io_stat, pids, cpu_max, cpu_stat] = files;
     let io_stat = io_stat.read(buffer)?;
     let [bytes_read, bytes_written, reads, writes] =
@@ -216,14 +244,18 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], buffer: &mut Vec<u8>) -> io
     let [memory_anonymous, memory_cache, memory_inactive_file] =
         values(memory_stat.read(buffer)?, ["anon", "file", "inactive_file"]);
     let memory_usage = number(memory.read(buffer)?).unwrap_or(0);
-    let oom_kills = keyed(memory_events.read(buffer)?, "oom_kill").unwrap_or(0);
-    let pids = number(pids.read(buffer)?).unwrap_or(0);
-    let limit = cpu_max.read(buffer)?.split_once(' ').and_then(|(quota, period)| number(quota).zip(number(period)));
+    let oom_kills = keyed(memory_events.read_and_keep(all, buffer)?, "oom_kill").unwrap_or(0);
+    let pids = number(pids.read_if(all, buffer)?).unwrap_or(0);
+    let cpu_max = cpu_max.read_if(all, buffer)?.split_once(' ');
+    let mut limit = cpu_max.and_then(|(quota, period)| number(quota).zip(number(period)));
     // Last, as on v1. This file exists even without the CPU controller.
     let cpu_stat = cpu_stat.read(buffer)?;
     let [user, kernel, periods, throttled_periods, throttled] =
         values(cpu_stat, ["user_usec", "system_usec", "nr_periods", "nr_throttled", "throttled_usec"]);
     let throttled_time = throttled * 1000;
+    if !all && periods > 0 {
+        limit = Some((0, 0));
+    }
     Ok(CgroupUsage {
         cpu_total: keyed(cpu_stat, "usage_usec").ok_or(io::ErrorKind::NotFound)? * 1000,
         cpu_user: user * 1000,
@@ -325,6 +357,15 @@ mod tests {
         CgroupMeter::new(&CgroupLocation::new(&host, "/"))
     }
 
+    fn check_main_counters(meter: &mut CgroupMeter) {
+        let main = |usage: CgroupUsage| {
+            let throttling = usage.throttling.map(|it| (it.periods, it.throttled_periods));
+            ([usage.cpu_total, usage.working_set(), usage.oom_kills, usage.bytes_read, usage.bytes_written], throttling)
+        };
+        assert_eq!(main(meter.read_main(&mut Vec::new()).unwrap()), main(EXPECTED));
+        assert_eq!(meter.open_files(), 4);
+    }
+
     #[test]
     fn reads_cgroup_v1() {
         let (directory, mut buffer) = (tempfile::tempdir().unwrap(), Vec::new());
@@ -345,6 +386,7 @@ mod tests {
             ("cpuacct.usage", "31000000\n"),
         ];
         let mut meter = meter(directory.path(), false, &files);
+        check_main_counters(&mut meter);
         assert_eq!(meter.read(&mut buffer).unwrap(), EXPECTED);
         assert_eq!((meter.open_files(), EXPECTED.working_set()), (11, 900));
         fs::write(directory.path().join("cpu.cfs_quota_us"), "-1\n").unwrap();
@@ -366,6 +408,7 @@ mod tests {
             ("cpu.stat", cpu),
         ];
         let mut meter = meter(directory.path(), true, &files);
+        check_main_counters(&mut meter);
         assert_eq!(meter.read(&mut buffer).unwrap(), EXPECTED);
         fs::write(directory.path().join("cpu.max"), "max 100000\n").unwrap();
         assert_eq!(meter.read(&mut buffer).unwrap(), CgroupUsage { throttling: None, ..EXPECTED });

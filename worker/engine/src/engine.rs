@@ -29,6 +29,7 @@ use crate::health::was_healthy;
 use crate::lifecycle::Lifecycle;
 use crate::limits::{EXIT_QUEUE, PLUGIN_SHUTDOWN_WAIT};
 use crate::logs::read_log;
+use crate::meter::Detail;
 use crate::moves::Moves;
 use crate::plan::cdi_device_names;
 use crate::runtime_events::follow_keeper;
@@ -325,7 +326,12 @@ impl Engine {
         &self,
         is_selected: impl Fn(&ContainerRecord) -> bool + Send + 'static,
     ) -> Result<Vec<ContainerUsage>, ContainerError> {
-        self.subsystems.statistics.usage(is_selected).await
+        self.subsystems.statistics.usage(Detail::All, is_selected).await
+    }
+
+    /// Samples the CPU time, throttling, memory, kills and block I/O of all containers, with few open files.
+    pub async fn main_usage(&self) -> Result<Vec<ContainerUsage>, ContainerError> {
+        self.subsystems.statistics.usage(Detail::Main, |_| true).await
     }
 
     /// Lists the processes of a running container, ordered by PID.

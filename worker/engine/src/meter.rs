@@ -13,6 +13,13 @@ use crate::{ContainerRecord, Owner};
 /// Empty until the first sample, and after a sample whose files could not stay open.
 pub(crate) type SharedMeter = Arc<Mutex<Option<ContainerMeter>>>;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    All,
+    /// No network, and only what [`CgroupMeter::read_main`] reads.
+    Main,
+}
+
 /// The counters of a network namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkUsage {
@@ -60,7 +67,14 @@ impl ContainerMeter {
     }
 
     /// Fails if the container has exited.
-    pub(crate) fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<(CgroupUsage, Option<NetworkUsage>)> {
+    pub(crate) fn read(
+        &mut self,
+        detail: Detail,
+        buffer: &mut Vec<u8>,
+    ) -> io::Result<(CgroupUsage, Option<NetworkUsage>)> {
+        if detail == Detail::Main {
+            return Ok((self.cgroup.read_main(buffer)?, None));
+        }
         let network = self.network.as_mut().map(|network| network.read(buffer)).transpose()?;
         Ok((self.cgroup.read(buffer)?, network))
     }

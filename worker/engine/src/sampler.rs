@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 
 use crate::containers::Containers;
 use crate::limits::{METER_FILES_PERCENT, METER_IDLE_TIMEOUT};
-use crate::meter::{ContainerMeter, NetworkUsage};
+use crate::meter::{ContainerMeter, Detail, NetworkUsage};
 use crate::{ContainerError, ContainerRecord, RunState};
 
 /// The counters of a running or paused container.
@@ -35,14 +35,18 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// Calls `release` on a thread that may block, unless this is called again within [`METER_IDLE_TIMEOUT`].
-    pub(crate) fn when_idle(&self, release: impl FnOnce() + Send + 'static) {
+    /// Calls `release` on a thread that may block, unless this is called again within [`METER_IDLE_TIMEOUT`]. A sample
+    /// of the main counters does not postpone that, or the other files would stay open for ever.
+    pub(crate) fn when_idle(&self, detail: Detail, release: impl FnOnce() + Send + 'static) {
+        let mut pending = self.idle_timer.lock().unwrap_or_else(PoisonError::into_inner);
+        if detail == Detail::Main && pending.as_ref().is_some_and(|timer| !timer.is_finished()) {
+            return;
+        }
         let timer = shoal_spawn::spawn(async move {
             tokio::time::sleep(METER_IDLE_TIMEOUT).await;
             spawn_blocking(release);
         });
-        let previous = self.idle_timer.lock().unwrap_or_else(PoisonError::into_inner).replace(timer.abort_handle());
-        if let Some(previous) = previous {
+        if let Some(previous) = pending.replace(timer.abort_handle()) {
             previous.abort();
         }
     }
@@ -50,6 +54,7 @@ impl Sampler {
     pub(crate) fn sample(
         &self,
         containers: &Containers,
+        detail: Detail,
         is_selected: impl Fn(&ContainerRecord) -> bool,
     ) -> Result<Vec<ContainerUsage>, ContainerError> {
         let cgroups = match self.cgroups.get() {
@@ -71,7 +76,7 @@ impl Sampler {
                 if meter.is_none() {
                     *meter = ContainerMeter::new(cgroups, &view.record, pid);
                 }
-                match meter.as_mut().map(|meter| meter.read(&mut buffer)) {
+                match meter.as_mut().map(|meter| meter.read(detail, &mut buffer)) {
                     Some(Ok((cgroup, network))) => {
                         samples.push(ContainerUsage {
                             record: view.record,

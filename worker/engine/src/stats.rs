@@ -13,6 +13,7 @@ use crate::containers::Containers;
 use crate::events::now;
 use crate::host_usage::{HostCpu, InterfaceCounters, interfaces};
 use crate::keeper::runtime_id;
+use crate::meter::Detail;
 use crate::ps::list_processes;
 use crate::sampler::Sampler;
 use crate::threads::{Threads, Work};
@@ -67,15 +68,18 @@ impl Statistics {
 
     pub(crate) async fn usage(
         self: &Arc<Self>,
+        detail: Detail,
         is_selected: impl Fn(&ContainerRecord) -> bool + Send + 'static,
     ) -> Result<Vec<ContainerUsage>, ContainerError> {
         let containers = Arc::downgrade(&self.containers);
-        self.sampler.when_idle(move || {
+        self.sampler.when_idle(detail, move || {
             if let Some(containers) = containers.upgrade() {
                 containers.drop_meters();
             }
         });
-        self.threads.run_as(Work::Sample, self, move |this| this.sampler.sample(&this.containers, is_selected)).await
+        self.threads
+            .run_as(Work::Sample, self, move |this| this.sampler.sample(&this.containers, detail, is_selected))
+            .await
     }
 
     pub(crate) async fn processes(&self, name: &str) -> Result<Vec<Process>, ContainerError> {
