@@ -137,6 +137,13 @@ pub(crate) const LOG_ARCHIVE_FREE_PERCENT: u64 = 15;
 /// How often an archive that is not empty is compared with its limits. It costs a `statvfs` if nothing has changed.
 pub(crate) const LOG_ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The least time between two samples of the history, which counts whole seconds. A sample waits as long for the proxy.
+pub(crate) const SAMPLE_GAP: Duration = Duration::from_secs(5);
+/// How long before its expiry a certificate that has not been renewed is reported, as in deploy/monitoring/alerts.yml.
+pub(crate) const CERTIFICATE_NOTICE: Duration = Duration::from_hours(7 * 24);
+/// The least time between two health reports, because processes can be killed many times a second.
+pub(crate) const HEALTH_REPORT_GAP: Duration = Duration::from_secs(1);
+
 /// How often a node checks whether a disk is full. It costs a read of the mount table, and a `statvfs` for each disk.
 pub(crate) const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -223,7 +223,7 @@ impl ProxySupervisor {
     }
 
     async fn call(&mut self, request: &Request) -> io::Result<Reply> {
-        if let (Some(error), Request::Stats) = (&self.error, request) {
+        if let (Some(error), Request::Stats | Request::RouteStats) = (&self.error, request) {
             return Err(io::Error::other(error.clone()));
         }
         let channel = self

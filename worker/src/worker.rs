@@ -12,7 +12,7 @@ use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Sup
 use shoal_image::{ImageStore, StoreConfig};
 use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
 use shoal_plugin::Plugins;
-use shoal_proto::model::{AssignmentSet, LoadReport, NodeDescription, NodeId, Repository};
+use shoal_proto::model::{AssignmentSet, HealthReport, LoadReport, NodeDescription, NodeId, Repository};
 use shoal_runtime::client::{Keeper, KeeperOptions};
 use shoal_runtime::spec::UserNamespace;
 use shoal_spawn::{boxed, spawn_blocking};
@@ -27,6 +27,7 @@ use crate::data_jobs::{BackupEntry, Copies, JobRunner, Restic, SwarmState};
 use crate::executor::{
     ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskContainers, TaskShutdown, key_of,
 };
+use crate::history::{History, HistorySampler};
 use crate::image_collection::ImageCollector;
 use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, LOAD_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY};
 use crate::load::LoadSampler;
@@ -72,6 +73,7 @@ struct Parts {
     hostname: watch::Sender<String>,
     announcer: Announcer,
     archive: LogArchive,
+    history: History,
     proxy: ProxyHandle,
     swarm_state: SwarmState,
 }
@@ -138,7 +140,7 @@ struct SwarmParts {
     driver: DriverHandle,
     endpoints: SwarmEndpoints,
     mover: Mover,
-    /// Dropping it stops the collection of images, logs and load samples, and the watch on the disks.
+    /// Dropping it stops the collection of images, logs and samples, and the watch on the disks.
     _collector: JoinSet<()>,
 }
 
@@ -212,6 +214,7 @@ impl Membership {
         let description = NodeDescription { hostname: hostname.borrow().clone(), ..self.config.description.clone() };
         let load = broadcast::Sender::new(LOAD_QUEUE_CAPACITY);
         let is_disk_full = watch::Sender::new(false);
+        let health = watch::Sender::default();
         let parts = DriverParts {
             config: CoreConfig::new(session.node, description.clone()),
             runner,
@@ -223,6 +226,7 @@ impl Membership {
             peer_address: self.config.peers.address(),
             local_volumes: self.parts.volumes.report(),
             is_disk_full: is_disk_full.subscribe(),
+            health: health.subscribe(),
             load: load.clone(),
             announcer: self.parts.announcer.clone(),
             tunnel_keys,
@@ -238,8 +242,7 @@ impl Membership {
             let _stopped = scope.close().await;
             return Err(error);
         }
-        let mut collector = self.spawn_collector(downloaded, load);
-        collector.spawn(boxed(watch_disks(self.config.data_root.clone(), is_disk_full)));
+        let collector = self.spawn_collector(downloaded, load, is_disk_full, health);
         self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: collector });
         Ok(())
     }
@@ -268,7 +271,13 @@ impl Membership {
         )
     }
 
-    fn spawn_collector(&self, downloaded: Arc<Notify>, reports: broadcast::Sender<LoadReport>) -> JoinSet<()> {
+    fn spawn_collector(
+        &self,
+        downloaded: Arc<Notify>,
+        reports: broadcast::Sender<LoadReport>,
+        is_disk_full: watch::Sender<bool>,
+        health: watch::Sender<Option<HealthReport>>,
+    ) -> JoinSet<()> {
         let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
         let collector = ImageCollector { store, threshold: self.config.image_gc_threshold, assignments, downloaded };
         let mut tasks = JoinSet::from_iter([boxed(collector.run())]);
@@ -280,6 +289,17 @@ impl Membership {
             reports,
         };
         tasks.spawn(boxed(sampler.run()));
+        let disks = watch::Sender::default();
+        let sampler = HistorySampler {
+            history: self.parts.history.clone(),
+            engine: self.parts.containers.clone(),
+            proxy: self.parts.proxy.clone(),
+            assignments: self.parts.assignments.subscribe(),
+            disks: disks.subscribe(),
+            health,
+        };
+        tasks.spawn(boxed(sampler.run(self.parts.events.subscribe().live)));
+        tasks.spawn(boxed(watch_disks(self.config.data_root.clone(), is_disk_full, disks)));
         tasks
     }
 
@@ -314,6 +334,7 @@ impl Parts {
             tracing::error!(?reason, "failed to turn the standby copies into volumes");
         }
         self.archive.clear().await;
+        self.history.clear().await;
         self.proxy.apply(&Default::default()).await;
     }
 
@@ -366,6 +387,7 @@ impl Parts {
             images,
             proxy,
             archive,
+            history: History::new(&config.data_root),
             containers,
             volumes,
             cluster_volumes,
@@ -483,6 +505,11 @@ impl WorkerHandle {
     #[must_use]
     pub fn proxy(&self) -> &ProxyHandle {
         &self.parts.proxy
+    }
+
+    #[must_use]
+    pub fn history(&self) -> &History {
+        &self.parts.history
     }
 
     /// Where the node registers its manager for backups of the swarm's state.

@@ -228,6 +228,8 @@ impl SwarmNode {
         let Some(member) = &mut self.member else { return Ok(()) };
         member.update_peer_port(!self.manager_failure.is_empty()).await;
         let holder = member.identity.current().holder;
+        let validity = member.identity.current().validity;
+        self.worker.history().watch_certificate(validity.renew_at(u64::MAX), validity.not_after);
         let session = SwarmSession {
             node: holder.node,
             managers: member.state.managers.clone(),

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shoal_collections::SortedSet;
 use shoal_proto::codec;
-use shoal_proto::model::{LoadReport, RouteDiff, TaskId};
+use shoal_proto::model::{LoadReport, RouteDiff, ServiceId, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
@@ -29,6 +29,8 @@ pub enum Request {
     /// The first one on a connection replaces the whole table.
     Apply(RouteDiff),
     Stats,
+    /// Reads only the counters of routes, into `service_routes`.
+    RouteStats,
     /// Takes the samples for the leader.
     Sample,
     /// The requests after the one with this sequence number.
@@ -44,6 +46,7 @@ pub struct Reply {
     /// Those that have had a request.
     pub routes: Vec<Traffic>,
     pub tasks: Vec<Traffic>,
+    pub service_routes: Vec<(ServiceId, Traffic)>,
     pub log: Vec<LogEntry>,
     /// The requests that left the log before they were read.
     pub missed: u64,

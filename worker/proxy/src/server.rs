@@ -123,6 +123,7 @@ impl Server {
                 }
                 Request::Sample => Reply { load: shared.table.load().sample(), ..Reply::default() },
                 Request::Stats => shared.table.load().stats(),
+                Request::RouteStats => shared.table.load().route_stats(),
                 Request::Log(after) => shared.log.read(after),
             };
             self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);

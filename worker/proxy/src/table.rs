@@ -143,6 +143,12 @@ impl Table {
         report
     }
 
+    pub(crate) fn route_stats(&self) -> Reply {
+        let rules = self.services.iter().flat_map(|(id, service)| service.rules.iter().map(move |rule| (*id, rule)));
+        let service_routes = rules.filter_map(|(id, rule)| Some((id, rule.counters.read()?))).collect();
+        Reply { service_routes, ..Reply::default() }
+    }
+
     pub(crate) fn stats(&self) -> Reply {
         let routes = self.services.values().flat_map(|service| &service.rules).filter_map(|rule| rule.counters.read());
         let tasks =

@@ -8,7 +8,7 @@ use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::grpc::Departure;
 use shoal_proto::model::{
-    AssignmentDiff, AssignmentSet, LoadReport, NodeDescription, Revision, Timestamp, VolumeReport,
+    AssignmentDiff, AssignmentSet, HealthReport, LoadReport, NodeDescription, Revision, Timestamp, VolumeReport,
 };
 use shoal_spawn::{boxed, spawn_blocking};
 use shoal_worker_core::{Action, CoreConfig, Input, MoveInput, PersistedState, PullId, WorkerCore, WriteQueue};
@@ -40,6 +40,7 @@ pub(crate) struct Driver {
     peer_address: watch::Receiver<Option<String>>,
     local_volumes: watch::Receiver<VolumeReport>,
     is_disk_full: watch::Receiver<bool>,
+    health: watch::Receiver<Option<HealthReport>>,
     load: broadcast::Sender<LoadReport>,
     image_changes: watch::Receiver<()>,
     announcer: Announcer,
@@ -83,6 +84,7 @@ pub(crate) struct DriverParts {
     pub(crate) peer_address: watch::Receiver<Option<String>>,
     pub(crate) local_volumes: watch::Receiver<VolumeReport>,
     pub(crate) is_disk_full: watch::Receiver<bool>,
+    pub(crate) health: watch::Receiver<Option<HealthReport>>,
     pub(crate) load: broadcast::Sender<LoadReport>,
     pub(crate) announcer: Announcer,
     /// This node's public WireGuard keys.
@@ -141,6 +143,7 @@ impl Driver {
             peer_address: parts.peer_address,
             local_volumes: parts.local_volumes,
             is_disk_full: parts.is_disk_full,
+            health: parts.health,
             load: parts.load,
             announcer: parts.announcer,
             tunnel_keys: parts.tunnel_keys,
@@ -265,6 +268,7 @@ impl Driver {
                     volumes: self.runner.volumes.clone(),
                     local_volumes: self.local_volumes.clone(),
                     is_disk_full: self.is_disk_full.clone(),
+                    health: self.health.clone(),
                     load: self.load.clone(),
                     open_requests: self.runner.proxy.open_requests(),
                     data_path_address: session.data_path_address,

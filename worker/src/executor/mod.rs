@@ -29,7 +29,7 @@ pub(crate) use images::StoreImages;
 #[cfg(test)]
 pub(crate) use task_spec::common_fields;
 pub use task_spec::process_problems;
-pub(crate) use task_spec::{host_requirements, key_of, task_of};
+pub(crate) use task_spec::{SERVICE_LABEL, host_requirements, key_of, task_of};
 pub(crate) use traits::{DataJobs, Images, Moves};
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::namespaces::join;
 use super::traits::CreateRequest;
 
 /// The label that names a container's service.
-pub(super) const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
+pub(crate) const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
 /// The owner key of a task's container has the same bits as the task's ID.
 pub(crate) fn key_of(task: TaskId) -> ContainerKey {

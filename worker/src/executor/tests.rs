@@ -74,6 +74,7 @@ impl Host {
             description: Default::default(),
             hostname: hostname.subscribe(),
             peer_address: watch::channel(None).1,
+            health: watch::channel(Some(Default::default())).1,
             load: tokio::sync::broadcast::Sender::new(1),
             local_volumes: watch::channel(Default::default()).1,
             is_disk_full: watch::channel(false).1,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_collections::SortedSet;
 use shoal_network::TunnelKeys;
-use shoal_proto::model::{AssignmentDiff, LoadReport, LogRequest, NodeDescription, TaskId, VolumeReport};
+use shoal_proto::model::{AssignmentDiff, HealthReport, LoadReport, LogRequest, NodeDescription, TaskId, VolumeReport};
 use shoal_worker_core::Input;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::Instant;
@@ -41,6 +41,8 @@ pub(crate) struct SessionParts {
     pub(crate) volumes: ClusterVolumes,
     pub(crate) local_volumes: watch::Receiver<VolumeReport>,
     pub(crate) is_disk_full: watch::Receiver<bool>,
+    /// `None` until it is known.
+    pub(crate) health: watch::Receiver<Option<HealthReport>>,
     pub(crate) load: broadcast::Sender<LoadReport>,
     /// The tasks that have left the proxy's routes and still have open requests.
     pub(crate) open_requests: watch::Receiver<SortedSet<TaskId>>,

@@ -61,9 +61,9 @@ impl PressureGauge {
     }
 }
 
-/// Keeps `is_full` up to date until the future is dropped. It runs apart from the session, because a busy disk must not
+/// Keeps `is_full` and `latest` up to date until the future is dropped. It runs apart from the session, because a busy disk must not
 /// delay a heartbeat.
-pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>) {
+pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>, latest: watch::Sender<Vec<Disk>>) {
     loop {
         let root = data_root.clone();
         if let Ok(Ok(disks)) = spawn_blocking(move || disks_of(&root)).await {
@@ -71,6 +71,7 @@ pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>
                 *is_full =
                     if *is_full { !disks.iter().all(Disk::has_recovered) } else { disks.iter().any(Disk::is_full) };
             });
+            latest.send_replace(disks);
         }
         tokio::time::sleep(DISK_SPACE_INTERVAL).await;
     }

@@ -11,12 +11,12 @@ use shoal_proto::grpc::dispatcher_client::DispatcherClient;
 use shoal_proto::grpc::manager_frame::Kind as FromManager;
 use shoal_proto::grpc::worker_frame::Kind as ToManager;
 use shoal_proto::grpc::{
-    Applied, Attachments, Cluster, DataJobStatuses, Heartbeat, Images, Load, LocalVolumes, ManagerFrame, MoveStatuses,
-    PathFaults, Pressure, Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
+    Applied, Attachments, Cluster, DataJobStatuses, Heartbeat, HostHealth, Images, Load, LocalVolumes, ManagerFrame,
+    MoveStatuses, PathFaults, Pressure, Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{
-    self, AssignmentDiff, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TaskId, TunnelKey,
-    VolumeReport,
+    self, AssignmentDiff, HealthReport, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TaskId,
+    TunnelKey, VolumeReport,
 };
 use shoal_spawn::spawn_blocking;
 use shoal_worker_core::Input;
@@ -198,6 +198,8 @@ impl Stream {
         let mut local_volumes = self.local_volumes.clone();
         local_volumes.mark_changed();
         let mut load = parts.load.subscribe();
+        let mut health = parts.health.clone();
+        health.mark_changed();
         let mut open_requests = parts.open_requests.clone();
         loop {
             let deadline = last_received + self.period * HEARTBEATS_MISSED;
@@ -234,6 +236,7 @@ impl Stream {
                 }
                 Ok(()) = local_volumes.changed() => self.send_local_volumes().await,
                 Ok(()) = open_requests.changed() => self.send_applied(self.applied).await,
+                Ok(()) = health.changed() => self.send_health(&mut health).await,
                 report = load.recv() => self.send_load(report.ok()).await,
                 Ok(()) = released.changed() => {
                     let volumes = released.borrow_and_update().clone();
@@ -331,6 +334,17 @@ impl Stream {
             return Ok(());
         }
         send(&self.frames, ToManager::Load(Load { report })).await
+    }
+
+    async fn send_health(&mut self, health: &mut watch::Receiver<Option<HealthReport>>) -> Result<(), SessionEnd> {
+        let report = health.borrow_and_update().as_ref().map(codec::encode).transpose()?;
+        match report {
+            // An older leader would end the session.
+            Some(report) if self.leader_version >= FormatVersion::V14 => {
+                send(&self.frames, ToManager::Health(HostHealth { report: report.into() })).await
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Sends the list of local volumes if it has changed.

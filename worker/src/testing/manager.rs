@@ -226,6 +226,7 @@ impl LeaderSession {
         match self.frames.recv().await.expect("the worker closed the session") {
             FromWorker::Register(_) => panic!("registered twice"),
             FromWorker::Heartbeat(_) => {}
+            FromWorker::Health(_) => panic!("a leader of this format version cannot read a health report"),
             FromWorker::Statuses(statuses) => {
                 let reports: Vec<TaskReport> = codec::decode(&statuses.reports).unwrap();
                 for TaskReport { task, status } in reports {
@@ -246,7 +247,6 @@ impl LeaderSession {
             | FromWorker::DataJobs(_)
             | FromWorker::LocalVolumes(_)
             | FromWorker::Load(_)
-            | FromWorker::Health(_)
             | FromWorker::VolumesReleased(_) => {}
         }
     }

@@ -1,0 +1,44 @@
+//! The intervals of a query, which are the same on every node.
+
+use crate::limits::{OLD_FILES, POINTS_MAX, RESOLUTIONS, STEPS};
+
+/// `count` intervals of `step` seconds. The first begins at a multiple of `step`, and contains `since`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Grid {
+    pub since: u64,
+    pub step: u64,
+    pub count: usize,
+}
+
+impl Grid {
+    /// Chooses the finest step that the nodes still have for `since`, and that divides the range into at most `points`.
+    /// The range is first cut to what can have been kept.
+    #[must_use]
+    pub fn covering(since: u64, until: u64, now: u64, points: u64) -> Self {
+        let kept = RESOLUTIONS.map(|(step, frames)| (step, now.saturating_sub(step * frames * OLD_FILES)));
+        let (coarsest, oldest) = kept[kept.len() - 1];
+        let since = since.max(oldest);
+        let finest = kept.into_iter().find(|(_, oldest)| *oldest <= since).map_or(coarsest, |(step, _)| step);
+        let until = until.min(now);
+        let fits = |step: &u64| *step >= finest && until.saturating_sub(since) / step <= points.min(POINTS_MAX);
+        let step = STEPS.into_iter().find(fits).unwrap_or(STEPS[STEPS.len() - 1]);
+        Self { since, step, count: until.div_ceil(step).saturating_sub(since / step) as usize }
+    }
+
+    /// Returns whether [`Self::covering`] can have chosen this grid.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        STEPS.contains(&self.step) && self.count as u64 <= POINTS_MAX + 2
+    }
+
+    #[must_use]
+    pub fn start_of(&self, index: usize) -> u64 {
+        (self.since / self.step + index as u64) * self.step
+    }
+
+    /// Returns the interval of a frame, unless it lies outside the grid or ends before `since`.
+    pub(crate) fn index_of(&self, start: u64, resolution: u64) -> Option<usize> {
+        let index = (start / self.step).checked_sub(self.since / self.step)? as usize;
+        (index < self.count && start.saturating_add(resolution) > self.since).then_some(index)
+    }
+}

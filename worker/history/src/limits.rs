@@ -1,0 +1,49 @@
+//! The bounds of the history and the thresholds of the health report, each with its reason.
+
+use std::time::Duration;
+
+/// Seconds between samples, as in the Prometheus configuration of deploy/monitoring.
+pub const SAMPLE_SECONDS: u64 = 15;
+/// The seconds per frame and the frames per file, which give 3.5 hours, 42 hours and 7 days.
+pub(crate) const RESOLUTIONS: [(u64, u64); 3] = [(SAMPLE_SECONDS, 120), (60, 360), (600, 144)];
+/// The complete files of each resolution. One more is being written.
+pub(crate) const OLD_FILES: u64 = 7;
+/// A file that would exceed this ends early, so all files take at most 960 MB. It holds 1,500 busy series.
+pub(crate) const FILE_BYTES_MAX: u64 = 40_000_000;
+/// The steps of a grid, in seconds. Each is a multiple of the resolutions below it.
+pub(crate) const STEPS: [u64; 13] = [15, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 21_600, 43_200, 86_400];
+/// The steps into which a range is divided: about as many as a chart can show.
+pub const POINTS_MAX: u64 = 360;
+
+/// The entries of each list in a report. The leader keeps no more.
+pub(crate) const REPORT_ENTRIES_MAX: usize = 100;
+/// How long a kill stays in the report. A saved report that is older says nothing about the present.
+pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_mins(30);
+/// A reported percentage stays until the true one differs by this much, so that a steady state sends nothing.
+pub(crate) const PERCENT_DRIFT: u8 = 10;
+
+/// A condition begins above `start` percent and ends below `end` percent, summed over the latest `samples`.
+#[derive(Debug)]
+pub(crate) struct Threshold {
+    pub(crate) start: u8,
+    pub(crate) end: u8,
+    pub(crate) samples: usize,
+    /// A smaller numerator begins nothing.
+    pub(crate) part_min: u64,
+}
+
+/// The starts of these three are those of deploy/monitoring/alerts.yml.
+pub(crate) const MEMORY: Threshold = Threshold { start: 90, end: 85, samples: 1, part_min: 0 };
+pub(crate) const THROTTLING: Threshold = Threshold { start: 25, end: 20, samples: 20, part_min: 50 };
+/// The window is shorter than the leader's delay, so that one burst on a quiet route alerts nobody.
+pub(crate) const ROUTE_ERRORS: Threshold = Threshold { start: 5, end: 3, samples: 12, part_min: 3 };
+
+/// A disk's trend has a point every five minutes. It covers six hours, and means nothing before half an hour.
+pub(crate) const SAMPLES_PER_TREND_POINT: u64 = 20;
+pub(crate) const TREND_POINTS: std::ops::RangeInclusive<usize> = 7..=72;
+/// A disk is filling if less than this share is free, and the trend uses that up within these hours.
+pub(crate) const FILLING_DISK: (f64, f64) = (0.25, 24.0);
+/// It has little space below this share and these bytes: twice what a full disk has.
+pub(crate) const LOW_DISK: (f64, f64) = (0.1, (20u64 << 30) as f64);
+/// A disk that has been reported must pass those thresholds by this factor.
+pub(crate) const DISK_MARGIN: f64 = 1.2;

@@ -1,0 +1,205 @@
+//! The files of the history. Each resolution has a few that rotate: `60s.0` is being written, and `60s.7` is the oldest.
+//!
+//! A frame is one line, `CRC32 START SECONDS SERIES:SAMPLE...`. Nothing is synced or repaired, because a reader skips a
+//! line with a wrong checksum. Files rotate by their content and frames may be in any order, so a step of the clock
+//! deletes and hides nothing.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use shoal_fs::state_file::{self, Durability};
+use shoal_proto::codec;
+use shoal_proto::model::HealthReport;
+
+use crate::limits::{FILE_BYTES_MAX, OLD_FILES, REPORT_AGE_MAX, RESOLUTIONS};
+use crate::{Frame, Grid, Sample};
+
+const REPORT_FILE: &str = "health";
+
+#[derive(Debug)]
+pub struct Store {
+    directory: PathBuf,
+    levels: [Level; RESOLUTIONS.len()],
+    last_start: Option<u64>,
+}
+
+/// The files of one resolution.
+#[derive(Debug)]
+struct Level {
+    prefix: PathBuf,
+    resolution: u64,
+    frames_per_file: u64,
+    /// The frames in the newest file.
+    frames: u64,
+    /// The interval that is not yet complete. The finest level has none.
+    open: Frame,
+}
+
+impl Store {
+    /// Creates nothing. It rebuilds the open intervals from the finest frames.
+    #[must_use]
+    pub fn open(directory: &Path) -> Self {
+        let mut levels = RESOLUTIONS.map(|(resolution, frames_per_file)| {
+            let prefix = directory.join(format!("{resolution}s"));
+            Level { prefix, resolution, frames_per_file, frames: 0, open: Frame::default() }
+        });
+        for level in &mut levels {
+            let mut frames = 0;
+            read_lines(&level.path(0), 0, &mut |_| frames += 1);
+            level.frames = frames;
+        }
+        let [finest, coarser @ ..] = &mut levels;
+        let newest = [1, 0].map(|number| finest.path(number));
+        let mut last_start = None;
+        newest.iter().for_each(|path| read_lines(path, 0, &mut |line| last_start = Some(line.start)));
+        for level in coarser {
+            level.open.start = level.start_of(last_start.unwrap_or(0));
+            let mut replay = |line: Line<'_>| {
+                if level.start_of(line.start) == level.open.start {
+                    level.open.seconds += line.seconds;
+                    line.samples("").for_each(|(series, sample)| level.open.add(series, sample));
+                }
+            };
+            newest.iter().for_each(|path| read_lines(path, 0, &mut replay));
+        }
+        Self { directory: directory.to_owned(), levels, last_start }
+    }
+
+    /// Adds the newest frame. After an error, the resolutions that could not be written have a gap.
+    pub fn append(&mut self, frame: &Frame) -> io::Result<()> {
+        let [finest, coarser @ ..] = &mut self.levels;
+        let mut outcome = create(&self.directory).and_then(|()| finest.write(frame));
+        for level in coarser {
+            let start = level.start_of(frame.start);
+            if level.open.start != start {
+                let complete = std::mem::replace(&mut level.open, Frame { start, ..Frame::default() });
+                if complete.seconds > 0 {
+                    outcome = outcome.and(level.write(&complete));
+                }
+            }
+            level.open.seconds += frame.seconds;
+            frame.series.iter().for_each(|(series, sample)| level.open.add(series, *sample));
+        }
+        outcome
+    }
+
+    /// Adds up the series whose names begin with `prefix`, for each interval of a valid grid. An interval in which none
+    /// has a sample gets the default.
+    #[must_use]
+    pub fn query(&self, prefix: &str, grid: Grid) -> Vec<Sample> {
+        let level = self.levels.iter().rfind(|level| level.resolution <= grid.step).unwrap_or(&self.levels[0]);
+        let mut intervals: Vec<(u64, Option<Sample>)> = vec![(0, None); grid.count];
+        let mut add = |line: Line<'_>| {
+            let Some(index) = grid.index_of(line.start, level.resolution) else { return };
+            let (seconds, sum) = &mut intervals[index];
+            // This includes the frames without the series, so that a task that moves counts once over all nodes.
+            *seconds += line.seconds;
+            line.samples(prefix).for_each(|(_, sample)| sum.get_or_insert_default().add(sample));
+        };
+        for number in 0..=OLD_FILES {
+            read_lines(&level.path(number), grid.since, &mut add);
+        }
+        add(Line { start: level.open.start, seconds: level.open.seconds, records: &records(&level.open) });
+        intervals
+            .into_iter()
+            .map(|(seconds, sum)| sum.map_or_else(Sample::default, |sum| Sample { seconds, ..sum }))
+            .collect()
+    }
+
+    /// Returns the report of the daemon that wrote the frames, which is empty if they are old. `None` if there were none.
+    #[must_use]
+    pub fn saved_report(&self, now: u64) -> Option<HealthReport> {
+        if now.abs_diff(self.last_start?) > REPORT_AGE_MAX.as_secs() {
+            return Some(HealthReport::default());
+        }
+        Some(codec::decode(&fs::read(self.directory.join(REPORT_FILE)).unwrap_or_default()).unwrap_or_default())
+    }
+
+    pub fn save_report(&self, report: &HealthReport) -> io::Result<()> {
+        create(&self.directory)?;
+        let bytes = codec::encode(report).map_err(io::Error::other)?;
+        state_file::replace(&self.directory.join(REPORT_FILE), &bytes, Durability::Unsynced)
+    }
+}
+
+impl Level {
+    fn path(&self, number: u64) -> PathBuf {
+        self.prefix.with_extension(number.to_string())
+    }
+
+    fn start_of(&self, time: u64) -> u64 {
+        time - time % self.resolution
+    }
+
+    fn write(&mut self, frame: &Frame) -> io::Result<()> {
+        let text = format!("{} {} {}", frame.start, frame.seconds, records(frame));
+        // The first newline ends a line that a crash or a full disk has cut short.
+        let line = format!("\n{:08x} {text}\n", crc32fast::hash(text.as_bytes()));
+        let size = self.path(0).metadata().map_or(0, |metadata| metadata.len());
+        if self.frames >= self.frames_per_file || size + line.len() as u64 > FILE_BYTES_MAX {
+            for number in (0..OLD_FILES).rev() {
+                match fs::rename(self.path(number), self.path(number + 1)) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    renamed => renamed?,
+                }
+            }
+            self.frames = 0;
+        }
+        OpenOptions::new().append(true).create(true).open(self.path(0))?.write_all(line.as_bytes())?;
+        self.frames += 1;
+        Ok(())
+    }
+}
+
+fn create(directory: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)
+}
+
+/// Each record has a space before it, by which a query finds its series without parsing the others.
+fn records(frame: &Frame) -> String {
+    frame.series.iter().flat_map(|(series, sample)| [format!(" {series}:"), sample.encode()]).collect()
+}
+
+/// A frame whose records have not been parsed.
+struct Line<'a> {
+    start: u64,
+    seconds: u64,
+    records: &'a str,
+}
+
+impl<'a> Line<'a> {
+    fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (checksum, text) = str::from_utf8(bytes).ok()?.split_once(' ')?;
+        if u32::from_str_radix(checksum, 16) != Ok(crc32fast::hash(text.as_bytes())) {
+            return None;
+        }
+        let mut words = text.splitn(3, ' ');
+        Some(Self { start: words.next()?.parse().ok()?, seconds: words.next()?.parse().ok()?, records: words.next()? })
+    }
+
+    /// The records are sorted, so those with one prefix are adjacent.
+    fn samples(&self, prefix: &str) -> impl Iterator<Item = (&'a str, Sample)> {
+        let first = self.records.find(&format!(" {prefix}")).map_or("", |index| &self.records[index + 1..]);
+        let records = first.split(' ').take_while(move |record| record.starts_with(prefix));
+        records.filter_map(|record| record.split_once(':')).map(|(series, text)| (series, Sample::decode(text)))
+    }
+}
+
+/// Visits the intact frames of a file, unless it was last written before `since`.
+fn read_lines(path: &Path, since: u64, visit: &mut dyn FnMut(Line<'_>)) {
+    let read = File::open(path).and_then(|file| {
+        if file.metadata()?.mtime().unsigned_abs() >= since {
+            for line in BufReader::with_capacity(1 << 16, file.take(FILE_BYTES_MAX)).split(b'\n') {
+                Line::parse(&line?).into_iter().for_each(&mut *visit);
+            }
+        }
+        Ok(())
+    });
+    if let Err(error) = read
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "failed to read a file of the usage history");
+    }
+}

@@ -1,0 +1,227 @@
+//! Samples the host, its containers and its routes while the node is in a swarm, and follows the containers' exits and
+//! out-of-memory kills. `shoal-history` makes the frames and the health report, and keeps the files.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use shoal_engine::events::{LocalEvent, LocalEventKind, now};
+use shoal_engine::{ContainerRecord, ContainerUsage, Engine, HostCpu, HostMemory, Owner};
+use shoal_fs::disk::space::Disk;
+use shoal_history::limits::SAMPLE_SECONDS;
+use shoal_history::{ContainerReading, Grid, Reading, Recorder, RouteReading, Sample, Store};
+use shoal_proto::model::{AssignmentSet, HealthReport, RestartCondition, ServiceId, TaskState, Timestamp, Workload};
+use shoal_proxy::control::{Request, Traffic};
+use shoal_spawn::spawn_blocking;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Notify, broadcast, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::executor::{SERVICE_LABEL, task_of};
+use crate::limits::{CERTIFICATE_NOTICE, HEALTH_REPORT_GAP, SAMPLE_GAP};
+use crate::proxy::ProxyHandle;
+
+/// The usage that this node has recorded in its present swarm. Clones share it.
+#[derive(Debug, Clone)]
+pub struct History {
+    directory: PathBuf,
+    /// Empty outside a swarm. Queries take turns, so they use at most one core.
+    store: Arc<tokio::sync::Mutex<Option<Store>>>,
+    /// When the node's certificate should be renewed, and when it expires.
+    certificate: watch::Sender<Option<(Timestamp, Timestamp)>>,
+}
+
+impl History {
+    pub(crate) fn new(data_root: &Path) -> Self {
+        Self { directory: data_root.join("history"), store: Arc::default(), certificate: watch::Sender::default() }
+    }
+
+    /// See [`Store::query`].
+    pub async fn query(&self, series: String, grid: Grid) -> Vec<Sample> {
+        self.with_store(move |store| Some(store.as_ref()?.query(&series, grid))).await.unwrap_or_default()
+    }
+
+    /// Replaces the node's certificate, whose expiry is reported once it is near and the renewal is overdue.
+    pub fn watch_certificate(&self, renewal: Timestamp, expiry: Timestamp) {
+        self.certificate.send_replace(Some((renewal, expiry)));
+    }
+
+    /// Deletes everything, because another swarm must not read it.
+    pub(crate) async fn clear(&self) {
+        let directory = self.directory.clone();
+        let remove = move |store: &mut Option<Store>| {
+            *store = None;
+            shoal_fs::remove_tree(&directory).err()
+        };
+        if let Some(error) = self.with_store(remove).await {
+            tracing::error!(%error, "failed to delete the usage history");
+        }
+    }
+
+    async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Option<Store>) -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let mut store = Arc::clone(&self.store).lock_owned().await;
+        spawn_blocking(move || work(&mut store)).await.ok().flatten()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct HistorySampler {
+    pub(crate) history: History,
+    pub(crate) engine: Engine,
+    pub(crate) proxy: ProxyHandle,
+    pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
+    pub(crate) disks: watch::Receiver<Vec<Disk>>,
+    /// `None` until the previous daemon's report has been read.
+    pub(crate) health: watch::Sender<Option<HealthReport>>,
+}
+
+impl HistorySampler {
+    /// Runs until the future is dropped.
+    pub(crate) async fn run(self, events: broadcast::Receiver<LocalEvent>) {
+        let directory = self.history.directory.clone();
+        let open = move |store: &mut Option<Store>| {
+            store.insert(Store::open(&directory)).saved_report(now().since(Timestamp(0)).as_secs())
+        };
+        let recorder = Mutex::new(Recorder::new(self.history.with_store(open).await));
+        let changed = Notify::new();
+        tokio::join!(
+            self.sample(&recorder, &changed),
+            self.follow(events, &recorder, &changed),
+            self.publish(&recorder, &changed)
+        );
+    }
+
+    /// Samples at the multiples of the period, so that the frames of all nodes cover the same intervals.
+    async fn sample(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
+        let mut previous = Instant::now();
+        let mut is_failing = false;
+        loop {
+            let elapsed = previous.elapsed();
+            previous += elapsed;
+            let reading = self.read(elapsed).await;
+            let frame = lock(recorder).record(&reading);
+            drop(reading);
+            changed.notify_one();
+            let error = self.history.with_store(move |store| store.as_mut()?.append(&frame?).err()).await;
+            if !is_failing && let Some(error) = &error {
+                tracing::warn!(%error, "failed to write the usage history; it will have a gap");
+            }
+            is_failing = error.is_some();
+            let time = now().since(Timestamp(0));
+            let next = ((time + SAMPLE_GAP).as_secs() / SAMPLE_SECONDS + 1) * SAMPLE_SECONDS;
+            sleep(Duration::from_secs(next).saturating_sub(time)).await;
+        }
+    }
+
+    async fn read(&self, elapsed: Duration) -> Reading {
+        let at = now();
+        let memory = HostMemory::read().unwrap_or_default();
+        let cpu_micros = HostCpu::read().unwrap_or_default().busy / 1000;
+        let usage = self.engine.main_usage().await;
+        let usage = usage.inspect_err(|error| tracing::debug!(%error, "failed to sample the containers"));
+        let containers = usage.unwrap_or_default().iter().map(container_reading).collect();
+        let routes = self.read_routes().await;
+        let certificate = *self.history.certificate.borrow();
+        Reading {
+            at,
+            elapsed,
+            host: Sample { cpu_micros, memory_peak: memory.used, memory_limit: memory.total, ..Sample::default() },
+            disks: self.disks.borrow().clone(),
+            containers,
+            routes,
+            certificate_expiry: certificate
+                .and_then(|(renewal, expiry)| (renewal < at && expiry < at + CERTIFICATE_NOTICE).then_some(expiry)),
+        }
+    }
+
+    async fn read_routes(&self) -> Option<Result<Vec<RouteReading>, String>> {
+        self.proxy.routes().borrow().as_ref()?;
+        if !self.proxy.is_wanted() {
+            return Some(Ok(Vec::new()));
+        }
+        let reply = timeout(SAMPLE_GAP, self.proxy.query(Request::RouteStats)).await.ok()?;
+        Some(reply.map(|reply| reply.service_routes.into_iter().map(route_reading).collect()))
+    }
+
+    /// It never waits for anything else, so it sees a task's exit before the leader can react to it.
+    async fn follow(&self, mut events: broadcast::Receiver<LocalEvent>, recorder: &Mutex<Recorder>, changed: &Notify) {
+        loop {
+            let event = match events.recv().await {
+                Ok(event) => event,
+                Err(RecvError::Lagged(missed)) => {
+                    tracing::warn!(missed, "the usage history missed some events");
+                    continue;
+                }
+                Err(RecvError::Closed) => return,
+            };
+            if event.kind != LocalEventKind::Container || !matches!(event.action.as_str(), "oom" | "die") {
+                continue;
+            }
+            let Ok(view) = self.engine.inspect(&event.id) else { continue };
+            if event.action == "oom" {
+                lock(recorder).count_kills(&workload(&view.record), 1, memory_limit(&view.record), event.time);
+                changed.notify_one();
+            } else if let Some(assigned) = self.assignments.borrow().tasks.get(&task_of(view.record.key)) {
+                let task = &assigned.task;
+                let has_failed = event.attributes.get("exitCode").is_some_and(|code| code != "0");
+                let should_stay = task.spec.restart.condition == RestartCondition::Any && task.job_iteration.is_none();
+                if task.desired <= TaskState::Complete && (has_failed || should_stay) {
+                    lock(recorder).count_restart(task.service);
+                }
+            }
+        }
+    }
+
+    async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
+        loop {
+            let report = lock(recorder).report().clone();
+            if self.health.borrow().as_ref() != Some(&report) {
+                self.health.send_replace(Some(report.clone()));
+                // The next frame fails too, and warns.
+                self.history.with_store(move |store| store.as_ref()?.save_report(&report).ok()).await;
+                sleep(HEALTH_REPORT_GAP).await;
+            }
+            changed.notified().await;
+        }
+    }
+}
+
+fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {
+    recorder.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn workload(record: &ContainerRecord) -> Workload {
+    match record.config.labels.get(SERVICE_LABEL).map(|service| service.parse()) {
+        Some(Ok(service)) if record.owner == Owner::Client => Workload::Service(service),
+        Some(_) | None => Workload::Container(record.name.clone()),
+    }
+}
+
+fn memory_limit(record: &ContainerRecord) -> u64 {
+    record.resources.limits.memory_bytes.try_into().unwrap_or(0)
+}
+
+fn container_reading(ContainerUsage { record, started_at, cgroup, .. }: &ContainerUsage) -> ContainerReading {
+    let throttling = cgroup.throttling.unwrap_or_default();
+    let totals = Sample {
+        memory_peak: cgroup.working_set(),
+        memory_limit: memory_limit(record),
+        cpu_micros: cgroup.cpu_total / 1000,
+        block_read: cgroup.bytes_read,
+        block_written: cgroup.bytes_written,
+        cpu_periods: throttling.periods,
+        throttled_periods: throttling.throttled_periods,
+        oom_kills: cgroup.oom_kills,
+        ..Sample::default()
+    };
+    ContainerReading { id: record.id.clone(), workload: workload(record), started_at: *started_at, totals }
+}
+
+fn route_reading((service, traffic): (ServiceId, Traffic)) -> RouteReading {
+    let Traffic { responses: [.., errors], latencies, total_micros: latency_micros, .. } = traffic;
+    let totals = Sample { errors, latency_micros, latencies, ..Sample::default() };
+    RouteReading { service, service_name: traffic.service, url: traffic.name, totals }
+}
