@@ -38,6 +38,7 @@ mod swarm;
 mod swarm_usage;
 mod system;
 mod usage;
+mod usage_history;
 mod user_execs;
 mod user_port;
 mod users;

@@ -11,9 +11,10 @@ use shoal_spawn::spawn_blocking;
 use nix::sys::statvfs::statvfs;
 
 use shoal_api::types::{
-    NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord,
+    NodeHistory, NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, UsageHistory, VolumeForgetResponse,
+    VolumeRecord,
 };
-use shoal_api::{ApiError, Caller, SwarmUsageBackend, TaskStatsQuery};
+use shoal_api::{ApiError, Caller, HistoryQuery, NodeHistoryQuery, SwarmUsageBackend, TaskStatsQuery};
 use shoal_engine::events::now;
 use shoal_engine::{ContainerRecord, HostCpu, HostMemory, Owner};
 use shoal_proto::format::FormatVersion;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, timeout_at};
 use super::containers::container_error;
 use super::control::ControlClient;
 use super::remote::{NodeQueries, PeerNode};
+use super::usage_history;
 use super::volumes::{Volumes, volume_error};
 use crate::convert::{self, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, label};
 use crate::limits::{NODE_STATS_TIMEOUT, NODE_VOLUMES_TIMEOUT, VOLUME_SIZES_TIMEOUT};
@@ -100,6 +102,14 @@ impl SwarmUsageBackend for SwarmUsage {
             })
         };
         spawn_blocking(read_host).await.map_err(|error| ApiError::from_source(&error))?
+    }
+
+    async fn swarm_history(&self, query: HistoryQuery) -> Result<UsageHistory, ApiError> {
+        usage_history::of_swarm(&self.nodes, self.worker.history(), query).await
+    }
+
+    async fn node_history(&self, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
+        usage_history::of_node(self.worker.history(), query).await
     }
 
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {

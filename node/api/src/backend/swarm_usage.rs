@@ -3,7 +3,9 @@
 use shoal_async_trait::async_trait;
 
 use crate::ApiError;
-use crate::types::{NodeStats, NodeVolumes, SwarmStats, SwarmVolumes, VolumeForgetResponse, VolumeRecord};
+use crate::types::{
+    NodeHistory, NodeStats, NodeVolumes, SwarmStats, SwarmVolumes, UsageHistory, VolumeForgetResponse, VolumeRecord,
+};
 
 /// The `swarm_` methods need a manager, and collect what the `node_` methods return on each node. Nodes and services
 /// are given by name or ID, and an empty list selects all.
@@ -13,6 +15,10 @@ pub trait SwarmUsageBackend: Send + Sync + 'static {
     async fn swarm_stats(&self, nodes: Vec<String>, tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError>;
 
     async fn node_stats(&self, tasks: TaskStatsQuery) -> Result<NodeStats, ApiError>;
+
+    async fn swarm_history(&self, query: HistoryQuery) -> Result<UsageHistory, ApiError>;
+
+    async fn node_history(&self, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError>;
 
     /// `measure` adds sizes, which takes a walk over all files. The result has no records.
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError>;
@@ -35,4 +41,31 @@ pub struct TaskStatsQuery {
     pub services: Vec<String>,
     /// `false` omits all tasks.
     pub listed: bool,
+}
+
+/// Times are Unix seconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryQuery {
+    pub subject: HistorySubject,
+    pub since: u64,
+    pub until: u64,
+    /// Divides the range into at most this many steps.
+    pub points: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HistorySubject {
+    Node(String),
+    Service(String),
+    /// By its URL.
+    Route(String),
+}
+
+/// `count` intervals of `step` seconds, of the series whose names begin with `series`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeHistoryQuery {
+    pub series: String,
+    pub since: u64,
+    pub step: u64,
+    pub count: usize,
 }

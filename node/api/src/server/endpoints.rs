@@ -68,6 +68,8 @@ endpoints! {
     POST   "/nodes/{id}/update" Administer Swarm => nodes::update;
     GET    "/shoal/stats" View Stacks => swarm_usage::swarm_stats;
     GET    "/shoal/node/stats" Administer Node => swarm_usage::node_stats;
+    GET    "/shoal/history" View Stacks => swarm_usage::swarm_history;
+    GET    "/shoal/node/history" Administer Node => swarm_usage::node_history;
     POST   "/shoal/plan" View Stacks => dry_run::plan, Quiet;
     GET    "/shoal/survive" View Swarm => dry_run::survive;
 

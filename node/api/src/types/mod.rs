@@ -142,7 +142,7 @@ pub use usage::{
     CpuStats, CpuUsage, DiskUsage, ImagesPruneResponse, InterfaceStats, LogUsage, MemoryStats, PidsStats, ProcessList,
     ThrottlingData, VolumesPruneResponse,
 };
-pub use usage_history::{UsageHistory, UsagePoint};
+pub use usage_history::{NodeHistory, UsageHistory, UsagePoint};
 pub use volume::{
     AccessMode, CapacityRange, ClusterVolume, ClusterVolumeInfo, ClusterVolumeSpec, MountVolume, NodeCsiInfo,
     PublishStatus, Topology, TopologyRequirement, Volume, VolumeCreateRequest, VolumeListResponse, VolumeScope,

@@ -50,3 +50,11 @@ pub struct UsagePoint {
     /// Estimated from a histogram.
     pub latency_p95_millis: f64,
 }
+
+/// `GET /shoal/node/history`, which is for managers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NodeHistory {
+    /// One for each interval, in the encoding of the node's files.
+    pub samples: Vec<String>,
+}

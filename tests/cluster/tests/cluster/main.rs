@@ -44,6 +44,7 @@ mod formats;
 mod full_disk;
 mod generic_resources;
 mod group_moves;
+mod history;
 mod host_firewalls;
 mod host_setups;
 mod image_transfer;

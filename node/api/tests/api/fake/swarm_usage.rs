@@ -1,9 +1,10 @@
 //! The usage and volumes of one node that responds and one that is down.
 
 use shoal_api::types::{
-    NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, TaskStats, VolumeForgetResponse, VolumeRecord,
+    NodeHistory, NodeStats, NodeVolume, NodeVolumes, SwarmStats, SwarmVolumes, TaskStats, UsageHistory, UsagePoint,
+    VolumeForgetResponse, VolumeRecord,
 };
-use shoal_api::{ApiError, SwarmUsageBackend, TaskStatsQuery};
+use shoal_api::{ApiError, HistoryQuery, NodeHistoryQuery, SwarmUsageBackend, TaskStatsQuery};
 use shoal_async_trait::async_trait;
 
 use super::Fake;
@@ -38,6 +39,20 @@ impl SwarmUsageBackend for Fake {
     async fn node_stats(&self, tasks: TaskStatsQuery) -> Result<NodeStats, ApiError> {
         self.record(format!("node_stats({:?}, {})", tasks.services, tasks.listed));
         Ok(stats(&tasks))
+    }
+
+    async fn swarm_history(&self, query: HistoryQuery) -> Result<UsageHistory, ApiError> {
+        self.record(format!("swarm_history({query:?})"));
+        Ok(UsageHistory {
+            step_seconds: 15,
+            points: vec![UsagePoint::default()],
+            warnings: vec!["node b is down".into()],
+        })
+    }
+
+    async fn node_history(&self, query: NodeHistoryQuery) -> Result<NodeHistory, ApiError> {
+        self.record(format!("node_history({query:?})"));
+        Ok(NodeHistory { samples: vec![String::new(), "15,9".into()] })
     }
 
     async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
