@@ -91,6 +91,8 @@ pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;
 pub(crate) const INTERRUPTS_MAX: usize = 3;
 /// The time between two samples of `stats`, over which CPU usage is averaged. Matches Docker.
 pub(crate) const STATS_INTERVAL: Duration = Duration::from_secs(1);
+/// The intervals of `stats --since`: a day in hours, which fits a screen.
+pub(crate) const HISTORY_ROWS: u64 = 24;
 /// The number of slots or nodes that an error about an unknown one lists: about a line of text.
 pub(crate) const SLOTS_LISTED_MAX: usize = 20;
 

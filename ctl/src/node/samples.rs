@@ -1,6 +1,8 @@
 //! The live table of `node stats` and `service stats`: samples `/shoal/stats` at a fixed interval, and leaves the rows
 //! to the command. A node that does not answer has an error in place of its figures.
 
+mod history;
+
 use std::collections::HashMap;
 use std::time::Instant;
 
@@ -21,6 +23,12 @@ pub(crate) struct SampleFlags {
     /// Print one result and exit
     #[arg(long)]
     no_stream: bool,
+    /// Print the history since this time, such as 2026-01-02T03:00:00Z or 24h for an age
+    #[arg(long, value_name = "string")]
+    pub(crate) since: Option<String>,
+    /// End the history at this time
+    #[arg(long, value_name = "string", requires = "since")]
+    until: Option<String>,
 }
 
 /// A node's latest sample, and the one before it if the node answered both times.

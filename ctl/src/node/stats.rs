@@ -24,6 +24,9 @@ pub(super) async fn stats(args: NodeStatsArgs, client: &Client) -> Result<u8, Er
     for name in &args.nodes {
         nodes.push(resolve(client, name).await?);
     }
+    if args.flags.since.is_some() {
+        return args.flags.print_history(client, "node", &nodes).await;
+    }
     let nodes = (!nodes.is_empty()).then(|| nodes.join(","));
     let request = || {
         let call = client.get("/shoal/stats", "read the statistics of the nodes");

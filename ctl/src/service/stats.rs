@@ -27,6 +27,9 @@ pub(crate) struct ServiceStatsArgs {
 }
 
 pub(super) async fn stats(args: ServiceStatsArgs, client: &Client) -> Result<u8, Error> {
+    if args.flags.since.is_some() {
+        return args.flags.print_history(client, "service", &args.services).await;
+    }
     let services = (!args.services.is_empty()).then(|| args.services.join(","));
     let request =
         || client.get("/shoal/stats", "read the statistics of the services").query_if("service", services.as_ref());

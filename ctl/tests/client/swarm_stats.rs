@@ -98,3 +98,33 @@ fn a_daemon_without_the_route_is_told_apart_from_an_unknown_name() {
         assert!(output.status.code() == Some(1) && text(&output.stderr).contains(message), "{output:?}");
     }
 }
+
+#[test]
+fn the_history_has_a_row_for_each_interval_and_traffic_only_with_requests() {
+    let fake = FakeDaemon::start(|request| {
+        let mut points = vec![json!({
+            "Time": "2026-01-02T03:00:00Z", "CPU": 0.25, "Memory": 1024, "MemoryPeak": 2048, "MemoryLimit": 2048,
+            "Restarts": 2, "OOMKills": 1, "DiskUsed": 1024, "DiskTotal": 4096,
+        })];
+        if request.target.contains("service=") {
+            points.push(json!({"Time": "2026-01-02T04:00:00Z", "Requests": 40, "Errors": 3, "LatencyP95Millis": 12.5}));
+        }
+        ok(json!({"StepSeconds": 3600, "Points": points, "Warnings": ["node host2 is down"]}))
+    });
+    let output = fake.shoal(&["service", "stats", "--since", "100", "--until", "200", "web"]);
+    let expected = [
+        "TIME (UTC)|CPU %|MEM|PEAK / LIMIT|RESTARTS|OOM|REQUESTS|5XX|P95",
+        "2026-01-02 03:00:00|25.00%|1KiB|2KiB / 2KiB|2|1|0|0|--",
+        "2026-01-02 04:00:00|0.00%|--|-- / --|0|0|40|3|12.5ms",
+    ];
+    assert_eq!(cells(&output.stdout), expected, "{output:?}");
+    assert_eq!(text(&output.stderr), "WARNING: samples are missing: node host2 is down\n");
+    assert_eq!(fake.take()[0].target, "/shoal/history?service=web&since=100&until=200&points=24");
+
+    let output = fake.shoal(&["node", "stats", "--since", "1h", "host1"]);
+    assert_eq!(cells(&output.stdout)[0], "TIME (UTC)|CPU %|MEM|PEAK / LIMIT|DISK USAGE / TOTAL|RESTARTS|OOM");
+    let output = fake.shoal(&["service", "stats", "--since", "1h", "--format", "{{.OOMKills}}", "web"]);
+    assert_eq!(text(&output.stdout), "1\n0\n");
+    let output = fake.shoal(&["service", "stats", "--since", "1h"]);
+    assert!(!output.status.success() && text(&output.stderr).contains("exactly one service"), "{output:?}");
+}
