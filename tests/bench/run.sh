@@ -7,6 +7,7 @@
 #   move                           the pause of a container that moves with a 1 GB volume
 #   standby standby-memory         snapshots and a failover of PostgreSQL with 1 GB, and a standby of 200,000 files
 #   metrics                        the CPU time of a scrape with 1,000 tasks
+#   history                        the cost of the usage history of 100 services, and the time to read a week
 #   access                         the CPU time of the permission check with 1,000 users and 1,000 stacks
 #   engine                         run, build, push, save and pull, beside docker.io
 #   oci-runtime                    run of /bin/true, beside crun and runc

@@ -8,6 +8,7 @@ mod encryption;
 mod engine;
 mod footprint;
 mod growth;
+mod history;
 mod image_fan_out;
 mod interrupt;
 mod measure;

@@ -28,6 +28,7 @@ pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "standby", run: crate::standby::database },
     Measurement { name: "standby-memory", run: crate::standby::memory },
     METRICS,
+    Measurement { name: "history", run: crate::history::measure },
     Measurement { name: "access", run: crate::access::measure },
 ];
 
