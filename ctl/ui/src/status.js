@@ -28,7 +28,17 @@ export function nodeStatus(node, problems = problemsOf('node', node.id)) {
  * @returns {Status}
  */
 export function serviceStatus(service, problems = problemsOf('service', service.name)) {
-  if (problems[0]) return problemStatus(problems[0]);
+  const [problem] = problems;
+  const status = activity(service);
+  // Progress says more than a notice does.
+  return !problem || (problem.Severity === 'info' && status.tone === 'busy') ? status : problemStatus(problem);
+}
+
+/**
+ * @param {Service} service
+ * @returns {Status}
+ */
+function activity(service) {
   if (service.autoscale?.Asleep) return { tone: 'neutral', label: 'asleep' };
   if (service.update?.state.endsWith('paused')) return { tone: 'warning', label: 'paused' };
   if (service.canary) return { tone: 'busy', label: 'canary' };

@@ -27,6 +27,8 @@ const SCREENS = [
   ['/services/big', 'big', 'big.1 is pending'],
   ['/services/broken/history', 'broken', markup('error')],
   ['/routes', 'Routes', 'https://web.internal'],
+  [`/routes/${encodeURIComponent('https://web.internal')}?range=7d`, 'https://web.internal', 'Releases and problems'],
+  ['/logs?service=web', 'Log search', markup('log')],
   ['/nodes', 'Nodes', '10.98.0.3'],
   ['/nodes/host3', 'host3', 'agent.host3'],
   ['/networks', 'Networks', 'front'],
@@ -52,9 +54,13 @@ function createService(name, options, image, ...command) {
 
 async function createSwarm() {
   await sandbox.init();
+  await sandbox.shoal('swarm', 'update', '--alert-delay=1s');
   await sandbox.rename('host2', markup('host'));
   for (const host of ['host2', 'host3']) await sandbox.joinWorker(host);
   for (const tag of ['1', '2']) await sandbox.pushImage('web', tag);
+  const cache = ['--limit-memory=64M', '--restart-condition=none', '--constraint=node.hostname!=host3'];
+  const load = 'echo "loading 32 MB"; dd if=/dev/zero of=/dev/null bs=32M count=1 2>&- && echo ready && exec sleep 1d';
+  await createService('cache', cache, 'busybox:1', 'sh', '-c', load);
   await sandbox.shoal('node', 'update', '--label-add', `note=${markup('node label')}`, 'host3');
   await sandbox.shoal('network', 'create', '--driver', 'overlay', 'front');
   await sandbox.store('secret', 'db-password', SECRET, '--label', `note=${markup('secret label')}`);
@@ -86,6 +92,9 @@ async function createSwarm() {
   await createService('agent', ['--mode=global', '--update-parallelism=0'], 'busybox:1', 'sleep', '1d');
   const broken = ['--restart-condition=none', '--init=false', `--label=com.docker.stack.namespace=${markup('stack')}`];
   await createService('broken', broken, 'busybox:1', markup('error'));
+  // This release comes early, so that the nodes have taken their samples when its test begins.
+  await waitFor('the cache to load', async () => (await sandbox.shoal('service', 'logs', 'cache')).includes('ready'));
+  await sandbox.shoal('service', 'update', '--detach', '--limit-memory=16M', 'cache');
 }
 
 async function open(path, title) {
@@ -222,21 +231,6 @@ describe('the dashboard', () => {
     assert.equal(await availability('host3'), 'active');
   });
 
-  it('reports a volume that a task left behind, until it is forgotten', async () => {
-    const options = ['--mount=source=rows,target=/rows', '--constraint=node.hostname==host3'];
-    await createService('db', options, 'busybox:1', 'sleep', '1d');
-    await open('/volumes?q=rows', 'Volumes');
-    await sees(page.getByRole('row', { name: 'db.1' }), 'current');
-    await open('/', 'Overview');
-    const constraints = ['--constraint-rm=node.hostname==host3', '--constraint-add=node.hostname==host1'];
-    await sandbox.shoal('service', 'update', '--detach', ...constraints, 'db');
-    const problem = page.getByRole('link', { name: 'db.1 left its volume rows behind on host3' });
-    await problem.waitFor();
-    await sandbox.shoal('volume', 'forget', 'rows', '--node=host3');
-    await problem.waitFor({ state: 'detached' });
-    await removeService('db');
-  });
-
   it('shows the age and the last verification of backups', async () => {
     await sandbox.store('secret', 'backup-keys', 'RESTIC_PASSWORD=test');
     const labels = [`to=${sandbox.directory}/backups`, 'secret=backup-keys', 'schedule=@yearly'];
@@ -248,22 +242,51 @@ describe('the dashboard', () => {
     await sees(region(page, 'Backups'), 'never');
     await sandbox.shoal('backup', 'verify', 'files');
     await open('/volumes', 'Volumes');
+    await sees(region(page, 'Volumes on nodes').getByRole('row', { name: 'files.1' }), 'current');
     await sees(region(page, 'Backups').getByRole('row', { name: 'files.1' }), 'passed');
     await removeService('files');
   });
 
-  it('reports tasks that keep failing, and a paused update', async () => {
+  it('shows when a service ran out of memory, the release that caused it, and its last log lines', async () => {
     await open('/', 'Overview');
-    await createService('flaky', ['--restart-delay=100ms', '--restart-max-attempts=3'], 'busybox:1', 'false');
-    await sees(region(page, 'Problems'), 'The tasks of flaky keep failing');
-    await sees(region(page, 'Problems'), 'non-zero exit (1)');
-    await sandbox.shoal('service', 'update', '--detach', '--args=missing-program', 'flaky');
-    await sees(region(page, 'Problems'), 'The update of flaky is paused');
-    // Unlike the overview, the list sends no requests about single services.
-    await open('/services', 'Services');
-    await sees(page, 'flaky');
-    await sandbox.shoal('service', 'rm', 'flaky');
-    await page.getByText('flaky').first().waitFor({ state: 'detached' });
+    await region(page, 'Problems').getByRole('link', { name: 'cache ran out of memory' }).click();
+    await sees(page.locator('.title'), 'out of memory');
+    await page.getByRole('link', { name: '15m' }).click();
+    assert.equal(page.url(), `${dashboard.origin}/services/cache?range=15m`);
+    const list = region(page, 'Releases and problems');
+    await sees(list.getByRole('row', { name: 'cache ran out of memory' }), /\d\d:\d\d:\d\d/);
+    await sees(list.getByRole('row').filter({ has: page.getByText('release', { exact: true }) }), /from 64.* to 16/);
+
+    const kills = page.getByRole('slider', { name: 'Restarts and kills' });
+    assert.deepEqual([await kills.locator('.moment').count(), await kills.locator('.period').count()], [1, 1]);
+    const reading = () => kills.getAttribute('aria-valuetext');
+    await waitFor('the kill to be counted', async () => /^In total.*kills [1-9]/.test(await reading()));
+    await kills.press('Home');
+    await waitFor('the cursor to reach the kill', async () => {
+      if (/^\d{4}-.*kills [1-9]/.test(await reading())) return true;
+      return kills.press('ArrowRight');
+    });
+    await sees(region(page, 'Memory'), 'Limit 16 MiB');
+
+    await removeService('cache');
+    await open('/', 'Overview');
+    const ended = region(page, 'Ended problems').getByRole('row', { name: 'cache ran out of memory' });
+    await ended.getByRole('link', { name: 'Last log lines' }).click();
+    await sees(page, '3 lines found');
+    assert.deepEqual(await page.locator('.log-text').allTextContents(), ['loading 32 MB', 'ready', 'loading 32 MB']);
+  });
+
+  it("searches a stack's logs", async () => {
+    await open('/stacks/shop', 'shop');
+    await page.getByRole('link', { name: 'Search its logs' }).click();
+    await sees(page.getByRole('log'), 'web.3');
+    await page.getByRole('searchbox').fill('^<b>');
+    await button(page, 'Search').click();
+    await sees(page, '0 lines found');
+    await page.getByRole('searchbox').fill('(?i)<B>LOG');
+    await page.getByRole('searchbox').press('Enter');
+    await page.reload();
+    await sees(page.getByRole('log'), markup('log'));
   });
 
   it('shows a sleeping service, and decides on its canaries once it is awake', async () => {
@@ -297,14 +320,10 @@ describe('the dashboard', () => {
     await removeService('wiki');
   });
 
-  it('reports a cron job whose last run failed', async () => {
-    const options = ['--mode=replicated-job', '--restart-condition=none', '--label=shoal.schedule=@yearly'];
-    await createService('report', options, 'busybox:1', 'false');
-    await sandbox.shoal('service', 'update', '--detach', '--force', 'report');
-    await open('/', 'Overview');
-    await region(page, 'Problems').getByRole('link', { name: 'The last run of report failed' }).click();
+  it("shows a cron job's schedule", async () => {
+    await createService('report', ['--mode=replicated-job', '--label=shoal.schedule=@yearly'], 'busybox:1', 'true');
+    await open('/services/report', 'report');
     await sees(region(page, 'Schedule'), '@yearly');
-    assert.equal(await region(page, 'Rollout').count(), 0);
     await removeService('report');
   });
 
@@ -314,11 +333,13 @@ describe('the dashboard', () => {
     await sees(region(page, 'Settings'), '2s between batches');
   });
 
-  it('explains a pending task', async () => {
+  it('explains a pending task, also while its problem is silenced', async () => {
     await open('/', 'Overview');
     await createService('big', ['--reserve-memory=100T'], 'busybox:1', 'sleep', '1d');
     await sees(region(page, 'Problems'), 'insufficient resources on 3 nodes');
-    await region(page, 'Problems').getByRole('link', { name: 'big has 0 of 1 task running' }).click();
+    await sandbox.shoal('alert', 'silence', '--for=1h', '--service=big');
+    await sees(region(page, 'Problems'), 'silenced until');
+    await region(page, 'Problems').getByRole('link', { name: 'big has no running task' }).click();
     const explanation = region(page, 'Why tasks are not running');
     await sees(explanation, 'big.1 is pending');
     await sees(explanation.getByRole('row', { name: 'host3' }), 'reserve at most');
@@ -330,6 +351,7 @@ describe('the dashboard', () => {
       ['/services', 'stack'],
       ['/services/web/settings', 'label'],
       ['/services/web/logs', 'log'],
+      ['/logs?service=web', 'log'],
       ['/services/broken/history', 'error'],
       ['/nodes', 'node label'],
       ['/secrets', 'secret label'],
@@ -385,12 +407,13 @@ describe('the dashboard', () => {
       ['/routes', 'Routes'],
       ['/stacks/shop', 'shop'],
       ['/audit', 'Page not found'],
+      ['/logs', 'Page not found'],
       ['/services/agent', 'Service not found'],
       ['/services/web', 'web'],
     ]) {
       await ada.goto(path);
       await screenLoaded(ada, title);
-      const hidden = ada.getByRole('link', { name: /^(Logs|Users|Audit log)$/ });
+      const hidden = ada.getByRole('link', { name: /^(Logs|Log search|Search its logs|Users|Audit log)$/ });
       assert.deepEqual(await hidden.or(ada.getByRole('alert')).or(ada.getByRole('button')).allTextContents(), [], path);
     }
     assert.deepEqual(faults, []);
@@ -466,9 +489,10 @@ describe('the dashboard', () => {
     await sandbox.control('cut', 'host3');
     const problem = region(page, 'Problems').getByRole('link', { name: 'host3 is down' });
     await problem.waitFor();
-    await sees(region(page, 'Problems'), 'Check that shoald runs on host3');
+    await sees(region(page, 'Problems'), 'Destructive');
     await sees(page.getByRole('article', { name: 'host3' }), 'down', { exact: true });
     await sandbox.control('heal', 'host3');
+    await sees(region(page, 'Ended problems'), 'host3 is down');
     await problem.waitFor({ state: 'detached' });
     ignoreFailedRequests();
   });

@@ -8,8 +8,8 @@ import { button, launch, newPage, preview, region, screenLoaded, sees } from './
 import { root, run, start, stopAll } from './processes.js';
 import { SIGN_IN_LINK, Sandbox } from './sandbox.js';
 
-/** How long a screen is open before its screenshot, in milliseconds. Loads need two samples, and graphs many. */
-const WAIT = { load: 3000, graph: 32_000 };
+/** How long a screen is open before its screenshot, in milliseconds. Loads need two samples, and charts many. */
+const WAIT = { load: 3000, chart: 120_000 };
 
 const [directory, ...extra] = process.argv.slice(2);
 if (!directory || extra.length > 0) {
@@ -45,10 +45,10 @@ async function open(path, title) {
 }
 
 await open(link, 'Overview');
-await save('overview', { wait: WAIT.graph });
+await save('overview', { wait: WAIT.chart });
 await save('overview-narrow', { width: 390, height: 844 });
-await open('/nodes/host2', 'host2');
-await save('node', { wait: WAIT.graph });
+await open('/nodes/host2?range=15m', 'host2');
+await save('node', { wait: WAIT.load });
 await open('/nodes/host3', 'host3');
 await preview(page, 'Drain');
 await save('plan', { wait: WAIT.load, height: 900 });
@@ -58,8 +58,7 @@ for (const title of ['Nodes', 'Networks', 'Volumes', 'Secrets', 'Configs', 'Serv
   await save(title.toLowerCase(), { wait: title === 'Nodes' ? WAIT.load : 0 });
 }
 
-await open('/services/shop_web', 'shop_web');
-await setTimeout(WAIT.graph);
+await open('/services/shop_web?range=15m', 'shop_web');
 await shell('shoal service update --detach --image 10.98.0.100:5000/web:2 shop_web');
 await sees(region(page, 'Rollout'), '2 of 4 tasks updated');
 await save('service');
