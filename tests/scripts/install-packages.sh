@@ -12,7 +12,8 @@ for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # These have no command of their own to look for. Test containers hold nothing but busybox, so it must be the static one.
-for package in busybox-static python3-venv python3-docker postgresql python3-psycopg2 python3-redis redis-tools fonts-inter; do
+for package in busybox-static python3-venv python3-docker postgresql python3-psycopg2 python3-redis redis-tools fonts-inter \
+    python3-aiosmtpd; do
     dpkg-query -s "$package" >/dev/null 2>&1 || missing+=("$package")
 done
 if [ ${#missing[@]} -gt 0 ]; then

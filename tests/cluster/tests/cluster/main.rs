@@ -2,6 +2,7 @@
 
 mod access_matrix;
 mod addresses;
+mod alerts;
 mod api_tls;
 mod applications;
 mod at_most_one;
