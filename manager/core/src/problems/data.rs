@@ -95,7 +95,13 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     let name = record.subject();
     let copy = if *activity == Activity::Backup { "backup" } else { "standby copy" };
     let is_shared = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
-    let cause = if is_shared { "It is late or has failed." } else { text };
+    let cause = if is_shared {
+        "It is late or has failed."
+    } else if may_quote_command(&slot, record, *activity) {
+        "The last attempt failed. Its error is left out here, because it may quote the output of the service's command."
+    } else {
+        text
+    };
     let mut fix = "Shoal keeps trying. Run `shoal backup status` to see the cause and the age of each copy.".to_owned();
     if slot.check_intact(record).is_err() {
         fix += &recovery_advice(tables, vec![record]);
@@ -106,4 +112,11 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     let owner = if service.is_empty() { "the swarm's state" } else { &name };
     let title = format!("The {copy} of {owner} is late or has failed");
     check.add(Rule::DataCopyProblem, &title, cause, &fix).cause.clone_from(lost);
+}
+
+/// The command before a snapshot runs in the task, so its output can contain log lines and environment values.
+fn may_quote_command(slot: &ProtectedSlot<'_>, record: &Protection, activity: Activity) -> bool {
+    let has_backup_command = slot.settings.backup.as_ref().is_some_and(|backup| backup.command.is_some());
+    let has_command = slot.settings.command.is_some() || activity == Activity::Backup && has_backup_command;
+    has_command && record.outcomes.get(&activity).is_some_and(|outcome| outcome.failures > 0)
 }
