@@ -38,7 +38,8 @@ fn start_crash_loop(swarm: &Swarm, host: usize, image: &str) {
         host + 1
     );
     let mut arguments: Vec<&str> = create.split(' ').collect();
-    arguments.extend([image, HOSTILE]);
+    let mount = format!("type=bind,dst=/data,src={HOSTILE}");
+    arguments.extend(["--init", "--mount", &mount, image, "sleep", "1000"]);
     swarm.cli(host, &arguments).ok();
 }
 
@@ -47,7 +48,7 @@ fn wait_crash_loop(receivers: &mut Receivers, kind: &str) {
 }
 
 fn end_crash_loop(swarm: &Swarm, receivers: &mut Receivers) {
-    swarm.cli(0, &["service", "update", "-d", "--init", "--args", "sleep 1000", "api"]).ok();
+    swarm.cli_ok("service update -d --mount-rm /data api");
     for kind in kinds() {
         receivers.wait_end(kind, CRASH_LOOP);
     }
@@ -139,16 +140,17 @@ fn fail_a_backup(swarm: &Swarm, receivers: &mut Receivers, image: &str) {
     let create = format!(
         "service create -d --name db --init --constraint node.hostname==host1 --mount src=data,dst=/data \
          -l shoal.backup.to={}/repository -l shoal.backup.secret=keys -l shoal.backup.schedule=manual \
-         -l shoal.backup.command=cat</data/rows {image} sleep 1000",
+         -l shoal.backup.command=cat</data/$TOKEN -e TOKEN=sesame {image} sleep 1000",
         swarm.directory().display()
     );
     swarm.cli_ok(&create);
     swarm.wait_running(0, "db", 1, &[]);
-    assert_ne!(host.shoal_line("backup create db").code, 0);
+    // The error has a value from the environment, which no message may repeat.
+    assert!(host.shoal_line("backup create db").expect_failure().contains("/data/sesame"));
     for kind in kinds() {
-        receivers.wait_start(kind, FAILED_BACKUP, &["exited with code 1", "shoal backup status"]);
+        receivers.wait_start(kind, FAILED_BACKUP, &["failed", "shoal backup status"]);
     }
-    swarm.exec_in_task("db", 0, "echo one > /data/rows").ok();
+    swarm.exec_in_task("db", 0, "touch /data/$TOKEN").ok();
     host.shoal_line("backup create db").ok();
     for kind in kinds() {
         receivers.wait_end(kind, FAILED_BACKUP);

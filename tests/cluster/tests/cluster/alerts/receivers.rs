@@ -126,6 +126,7 @@ fn messages(lines: &[String], kind: &str) -> Vec<String> {
     let mut texts = Vec::new();
     for event in lines.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
         assert!(event["refused"].is_null(), "{event}");
+        assert!(!event.to_string().contains(SECRETS[0]), "a message has a secret: {event}");
         if event["kind"] == kind {
             texts.push(event["text"].as_str().unwrap().to_owned());
         }
