@@ -59,7 +59,8 @@ impl Outage {
     }
 }
 
-/// Stores an outage as ended. Overlapping reports share one record, so that the end is announced once.
+/// Stores an outage as ended. Overlapping reports share one record, so that the end is announced once. A report that
+/// comes after that announcement gets its own record, because its start may have been the later message.
 pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem, told: &[AlertChannelId]) {
     let tables = pending.tables();
     let now = pending.now();
@@ -72,9 +73,12 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
         return;
     }
     let start = Announced::Start(problem.severity);
-    let overlaps =
-        |record: &&Arc<ProblemRecord>| record.id == id || record.end.is_some_and(|it| it.at >= problem.since);
-    let mut record = match tables.newest_problem_record(&problem.key()).filter(overlaps) {
+    let can_share = |record: &&Arc<ProblemRecord>| {
+        record.end.is_some_and(|end| end.at >= problem.since)
+            && told.iter().all(|channel| record.announced.get(channel) != Some(&Announced::End))
+    };
+    let shared = tables.newest_problem_record(&problem.key()).filter(can_share);
+    let mut record = match tables.problem_record(id).or(shared) {
         Some(record) => ProblemRecord::clone(record),
         None => {
             let meta = Meta { created_at: now, ..Meta::default() };

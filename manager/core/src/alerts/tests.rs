@@ -361,9 +361,9 @@ fn an_outage_is_announced_by_one_of_those_that_hear_each_other_and_ends_once() {
     swarm.standing = leaderless(&[]);
     assert_eq!(swarm.run(60), ["ops +quorum"]);
     swarm.standing = Standing::Leader;
-    assert_eq!(swarm.run(10), ["ops -quorum"]);
+    assert_eq!(swarm.run(0), [""; 0]);
     swarm.planner = Planner::new(node(2), without_leader, Some(second));
-    assert_eq!(swarm.run(600), [""; 0]);
+    assert_eq!(swarm.run(600), ["ops -quorum"]);
     assert_eq!(swarm.pending.tables().problem_records().count(), 1);
 }
 
