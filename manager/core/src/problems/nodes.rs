@@ -78,6 +78,8 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     check.work += tables.protections().count();
     let finding = check.add(Rule::NodeDown, &format!("Node {name} is {state}"), &cause, &fix);
     finding.problem.since = status.since;
+    // The node had been silent for this long when it was marked.
+    finding.delay = finding.delay.saturating_sub(heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
     if status.departure.is_some() {
         finding.expected_until = status.since + PLANNED_ABSENCE;
     }

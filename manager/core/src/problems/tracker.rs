@@ -83,7 +83,12 @@ impl Tracker {
             if entry.written.is_none() && (is_removed || was_excused) {
                 self.entries.remove(&key);
             } else if entry.written.is_none() || !check.unknown.contains(&entry.finding.problem.rule) {
-                entry.cleared.get_or_insert(ProblemEnd { at: now, is_removed });
+                // The store tells a new leader when a node returned.
+                let at = match key {
+                    (Subject::Node(id), Rule::NodeDown) => check.tables.node(id).map_or(now, |it| it.status.since),
+                    _ => now,
+                };
+                entry.cleared.get_or_insert(ProblemEnd { at: at.min(now), is_removed });
             }
         }
     }

@@ -197,7 +197,7 @@ fn a_lost_host_is_one_problem_from_its_start_to_its_end() {
     swarm.create(on_worker(in_stack("bank", "db", service("db", 2))));
     swarm.create(service("web", 2));
     swarm.is_worker_up = false;
-    swarm.wait(60);
+    swarm.wait(57);
     assert_eq!(swarm.listed(), [(Rule::NodeDown, ProblemState::Pending)]);
     assert_eq!(swarm.recorded(), []);
     swarm.wait(6);
