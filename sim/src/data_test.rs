@@ -1,6 +1,7 @@
 //! Tests of what happens to the data in local volumes. [`swarm`] checks after every event that a task finds everything
 //! that its slot has written, that one task of a slot at most writes to a volume, and that no write is lost.
 
+mod alerts;
 mod autoscaling;
 mod canaries;
 mod generated;

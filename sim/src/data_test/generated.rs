@@ -11,7 +11,7 @@ use shoal_proto::model::{
     PublishMode, RestartCondition, Rollback, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
 };
 
-use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, drain_with_volumes, mount, waiting};
+use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, drain_with_volumes, mount, seeds, waiting};
 use crate::network::HostId;
 use crate::rng::SimRng;
 
@@ -202,7 +202,5 @@ fn run(seed: u64) {
 
 #[test]
 fn a_waiting_task_never_starts_without_its_volumes() {
-    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
-    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
-    (first.parse().unwrap()..end.parse().unwrap()).for_each(run);
+    seeds(SEEDS).for_each(run);
 }

@@ -2,7 +2,6 @@
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds of the generated test.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use shoal_proto::model::{
@@ -13,7 +12,7 @@ use shoal_proto::model::{
 
 use super::group_moves::{make_movable, move_or_fail_over};
 use super::project::{Project, data, labelled, member, on, specs};
-use super::swarm::{Fault, HOSTS, MANAGERS};
+use super::swarm::{Fault, HOSTS, MANAGERS, seeds};
 use crate::network::HostId;
 use crate::rng::SimRng;
 
@@ -426,21 +425,15 @@ fn run(seed: u64, has_moves: bool) -> (usize, usize) {
     (starts, moves)
 }
 
-fn seeds() -> Range<u64> {
-    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
-    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
-    first.parse().unwrap()..end.parse().unwrap()
-}
-
 #[test]
 fn no_move_or_failover_separates_a_group() {
-    let moves: Vec<usize> = seeds().map(|seed| run(seed, true).1).collect();
+    let moves: Vec<usize> = seeds(SEEDS).map(|seed| run(seed, true).1).collect();
     assert!(2 * moves.iter().sum::<usize>() >= moves.len(), "too few moves succeeded to show anything: {moves:?}");
 }
 
 #[test]
 fn no_service_of_a_group_runs_on_a_copy_that_another_does_not_see() {
-    let starts: Vec<usize> = seeds().map(|seed| run(seed, false).0).collect();
+    let starts: Vec<usize> = seeds(SEEDS).map(|seed| run(seed, false).0).collect();
     assert!(starts.iter().sum::<usize>() >= 5 * starts.len(), "too few tasks ran to show anything: {starts:?}");
 }
 

@@ -12,7 +12,7 @@ use super::protection::{
     BACKUPS, FAULTS, FORCED, MANUAL, RESTORE, assert_has, labelled, perform, record, request, seconds, settle,
     standbys, start,
 };
-use super::swarm::{Fault, HOSTS, Swarm, drain_with_volumes, forget, mount, service, waiting};
+use super::swarm::{Fault, HOSTS, Swarm, drain_with_volumes, forget, mount, seeds, service, waiting};
 use crate::host::moves::IDENTITY;
 use crate::network::HostId;
 use crate::rng::SimRng;
@@ -300,8 +300,6 @@ fn run(seed: u64) -> bool {
 
 #[test]
 fn no_task_runs_on_other_data_and_no_last_copy_is_deleted() {
-    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| "0..16".to_owned());
-    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
-    let runs: Vec<bool> = (first.parse().unwrap()..end.parse().unwrap()).map(run).collect();
+    let runs: Vec<bool> = seeds("0..16").map(run).collect();
     assert!(runs.contains(&true), "no volume was destroyed");
 }

@@ -8,7 +8,7 @@ use shoal_proto::model::{
     MovePhase, Protection, ProtectionRequest, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec,
 };
 
-use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, forget, mount, service};
+use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, forget, mount, seeds, service};
 use crate::network::HostId;
 use crate::rng::SimRng;
 
@@ -351,8 +351,6 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn under_random_faults_one_task_writes_and_only_reported_writes_are_lost() {
-    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
-    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
-    let losses: usize = (first.parse().unwrap()..end.parse().unwrap()).map(run).sum();
+    let losses: usize = seeds("0..20").map(run).sum();
     assert!(losses > 0, "no failover or restore has happened");
 }

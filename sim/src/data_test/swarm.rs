@@ -3,11 +3,12 @@
 //! Whatever runs writes all the time, and every write counts as acknowledged. A slot must therefore always find its last
 //! write to each volume, wherever that was.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_manager_core::Answer;
 use shoal_manager_core::store::Tables;
+use shoal_manager_core::{Answer, Change, Output};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ControlError, ControlReply, ControlRequest, Id, Mount, MountKind, Move, MovePhase, MoveRequest,
@@ -37,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(400);
 /// The scenario, which only records what happens.
 #[derive(Debug, Default)]
 pub(super) struct Observer {
-    violation: Option<String>,
+    pub(super) violation: Option<String>,
     attempt: u64,
     response: Option<Outcome>,
     /// Counts the steps and reports of moves and data jobs that the workers have issued.
@@ -48,6 +49,10 @@ pub(super) struct Observer {
     pub(super) starts: Vec<(TaskId, u64, String)>,
     /// The mounts of each task that a worker has created.
     pub(super) mounts: SortedMap<TaskId, Vec<Mount>>,
+    /// Whether each request of a manager's notifier has succeeded, by attempt. The test itself is client 0.
+    pub(super) notifier_responses: Vec<(u64, bool)>,
+    /// The managers whose store has changed in a way that wakes their notifier.
+    pub(super) alert_changes: SortedSet<HostId>,
 }
 
 impl Scenario for Observer {
@@ -57,9 +62,23 @@ impl Scenario for Observer {
         self.violation.get_or_insert(format!("{invariant}: {found}"));
     }
 
-    fn on_client_response(world: &mut World<Self>, _: usize, attempt: u64, outcome: Outcome) {
-        if world.scenario.attempt == attempt {
+    fn on_client_response(world: &mut World<Self>, client: usize, attempt: u64, outcome: Outcome) {
+        if client != 0 {
+            world.scenario.notifier_responses.push((attempt, outcome.is_ok()));
+        } else if world.scenario.attempt == attempt {
             world.scenario.response = Some(outcome);
+        }
+    }
+
+    fn on_plane_output(&mut self, host: HostId, _: u64, output: &Output) {
+        let matters = |change: &Change| {
+            matches!(
+                change,
+                Change::ProblemRecord(_) | Change::AlertChannel(_) | Change::Silence(_) | Change::Cluster(_)
+            )
+        };
+        if matches!(output, Output::Changed(set) if set.resynced || set.changes.iter().any(matters)) {
+            self.alert_changes.insert(host);
         }
     }
 
@@ -124,6 +143,13 @@ pub(super) enum Fault {
     Kill,
     Reboot,
     Partition,
+}
+
+/// Returns the seeds in `SHOAL_DATA_SEEDS`, or else the default ones.
+pub(super) fn seeds(default: &str) -> Range<u64> {
+    let seeds = std::env::var("SHOAL_DATA_SEEDS").unwrap_or_else(|_| default.to_owned());
+    let (first, end) = seeds.split_once("..").expect("SHOAL_DATA_SEEDS is written FIRST..END");
+    first.parse().unwrap()..end.parse().unwrap()
 }
 
 pub(super) fn mount(volume: &str, target: &str) -> Mount {

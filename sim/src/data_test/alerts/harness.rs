@@ -1,0 +1,294 @@
+//! A swarm with two channels, a notifier on each manager, and the operations that the tests perform on it.
+
+use std::time::Duration;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_manager_core::{Input, SessionId};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    AlertChannelSpec, AlertRequest, Availability, ControlReply, ControlRequest, Departure, HealthCheck, HealthReport,
+    Rollback, STACK_LABEL, Sensitive, ServiceId, ServiceMode, ServiceSpec, Severity, TaskState, Timestamp, UpdateState,
+};
+
+use super::super::swarm::{MANAGERS, Swarm};
+use super::notifier::Notifier;
+use super::receiver::Receiver;
+use crate::limits::DEPARTURE_STEP;
+use crate::network::HostId;
+
+/// The channel of the whole swarm.
+pub(super) const OPS: &str = "ops";
+/// The stack `shop`, and its channel.
+pub(super) const SHOP: &str = "shop";
+
+const POLL_PERIOD: Duration = Duration::from_millis(100);
+
+/// Longer than a restart delay, the memory of an exit, a quiet period and a delivery's backoff together.
+const PATIENCE: Duration = Duration::from_mins(30);
+
+/// Returns a service of the stack that its name starts with.
+pub(super) fn service(name: &str, replicas: u64) -> ServiceSpec {
+    let mode = ServiceMode::Replicated { replicas };
+    let mut spec = ServiceSpec { name: name.to_owned(), mode, ..ServiceSpec::default() };
+    spec.labels.insert(STACK_LABEL.to_owned(), name.split('_').next().unwrap().to_owned());
+    spec.task.container.image = "registry.example/app:1".to_owned();
+    spec
+}
+
+/// Returns a service that can run only on this host.
+pub(super) fn pinned(name: &str, host: HostId) -> ServiceSpec {
+    let mut spec = service(name, 1);
+    spec.task.placement.constraints = vec![format!("node.hostname=={}", hostname(host))];
+    spec
+}
+
+/// Returns a service whose task needs longer to become healthy than the delay of `no_running_task`.
+pub(super) fn slow(name: &str) -> ServiceSpec {
+    let mut spec = service(name, 1);
+    let test = vec!["CMD".to_owned(), "true".to_owned()];
+    spec.task.container.health_check = Some(HealthCheck { test, ..HealthCheck::default() });
+    spec
+}
+
+pub(super) fn hostname(host: HostId) -> String {
+    format!("h{}", host.0)
+}
+
+#[derive(Debug)]
+pub(super) struct Harness {
+    pub(super) swarm: Swarm,
+    pub(super) receiver: Receiver,
+    notifiers: Vec<Notifier>,
+    poll_at: Timestamp,
+    services: SortedMap<String, ServiceId>,
+    /// The services whose containers exit as soon as they run.
+    pub(super) crashing: SortedSet<String>,
+    /// The hosts that report that they serve no routes.
+    pub(super) broken_proxies: SortedSet<HostId>,
+    /// The daemon that is stopping. It repeats its announcement in each new session.
+    restarting: Option<HostId>,
+    /// What each host has last reported of its proxy, and in which session.
+    reported: SortedMap<HostId, (SessionId, bool)>,
+}
+
+impl Harness {
+    pub(super) fn new(seed: u64) -> Self {
+        let swarm = Swarm::form(seed, FormatVersion::CURRENT, "alerts");
+        let mut it = Self {
+            notifiers: swarm.world.hosts[..MANAGERS].iter().map(Notifier::new).collect(),
+            swarm,
+            receiver: Receiver::default(),
+            poll_at: Timestamp(0),
+            services: SortedMap::new(),
+            crashing: SortedSet::new(),
+            broken_proxies: SortedSet::new(),
+            restarting: None,
+            reported: SortedMap::new(),
+        };
+        for (name, stacks) in [(OPS, Vec::new()), (SHOP, vec![SHOP.to_owned()])] {
+            let url = Sensitive(format!("https://hooks.example/{name}"));
+            it.alert(AlertRequest::AddChannel(AlertChannelSpec {
+                name: name.into(),
+                url,
+                stacks,
+                ..Default::default()
+            }));
+        }
+        it
+    }
+
+    pub(super) fn alert(&mut self, request: AlertRequest) {
+        self.swarm.request(ControlRequest::Alert { request: Box::new(request) }).unwrap();
+    }
+
+    /// Creates services, and waits until they run.
+    pub(super) fn deploy(&mut self, specs: impl IntoIterator<Item = ServiceSpec>) {
+        for spec in specs {
+            self.swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+        }
+        self.swarm.run_for(Duration::from_secs(1));
+        self.swarm.run_until("the tasks run", |tables| tables.tasks().all(|it| it.status.state == TaskState::Running));
+        self.services = self.swarm.tables().unwrap().services().map(|it| (it.spec.name.clone(), it.id)).collect();
+        // From now on, this is the time until a health check passes.
+        self.swarm.world.latencies.listen = 80_000_000..90_000_000;
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        self.swarm.world.now()
+    }
+
+    pub(super) fn leader(&self) -> HostId {
+        self.swarm.world.leader().unwrap()
+    }
+
+    /// Runs the swarm until the next poll, or until a notifier has a response.
+    fn advance(&mut self) {
+        let world = &mut self.swarm.world;
+        while world.now() < self.poll_at && world.scenario.notifier_responses.is_empty() {
+            world.step();
+        }
+        assert_eq!(world.scenario.violation, None, "{}", self.swarm.case);
+        self.poll_at = world.now() + POLL_PERIOD;
+        let responses = std::mem::take(&mut world.scenario.notifier_responses);
+        for (index, notifier) in self.notifiers.iter_mut().enumerate() {
+            if notifier.generation != world.hosts[index].generation {
+                *notifier = Notifier::new(&world.hosts[index]);
+            }
+            notifier.poll(world, &mut self.receiver, &responses);
+        }
+        self.report_health();
+        self.crashing.clone().iter().for_each(|name| self.crash(name));
+    }
+
+    fn report_health(&mut self) {
+        let world = &mut self.swarm.world;
+        for host in (0..world.hosts.len()).map(HostId) {
+            let Some(session) = world.session_of(host) else { continue };
+            let is_broken = self.broken_proxies.contains(&host);
+            let Some(manager) = world.streams.get(&session).map(|stream| stream.manager) else { continue };
+            if self.reported.get(&host) != Some(&(session, is_broken)) && world.network.connects(host, manager) {
+                self.reported.insert(host, (session, is_broken));
+                let proxy_error = is_broken.then(|| "port 80 is in use".to_owned());
+                let report = HealthReport { proxy_error, ..HealthReport::default() };
+                world.feed_manager(manager, Input::Health { node: world.hosts[host.0].node, session, report });
+                if self.restarting == Some(host) {
+                    world.announce(host, Departure::Restart);
+                }
+            }
+        }
+    }
+
+    /// Runs for at most `limit`, and returns whether `is_done` was reached.
+    pub(super) fn run_at_most(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) -> bool {
+        let end = self.now() + limit;
+        while !is_done(self) {
+            if self.now() >= end {
+                return false;
+            }
+            self.advance();
+        }
+        true
+    }
+
+    pub(super) fn run_for(&mut self, time: Duration) {
+        self.run_at_most(time, |_| false);
+    }
+
+    pub(super) fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        let is_reached = self.run_at_most(PATIENCE, is_done);
+        let records = self.swarm.tables().into_iter().flat_map(|tables| tables.problem_records());
+        let open: Vec<_> = records.filter(|record| record.end.is_none()).collect();
+        assert!(is_reached, "{}: timed out until {what}: {open:#?}", self.swarm.case);
+    }
+
+    pub(super) fn await_message(&mut self) {
+        let count = self.receiver.messages.len();
+        self.run_until("a message arrives", |it| it.receiver.messages.len() > count);
+    }
+
+    /// Waits until every reported problem is resolved. Then checks that the leader lists no problem, and that nothing is
+    /// sent or written any more.
+    pub(super) fn settle(&mut self) {
+        self.run_until("all problems are resolved", |it| {
+            let is_over = it.swarm.tables().is_some_and(|tables| {
+                let mut records = tables.problem_records().filter(|record| record.problem.severity > Severity::Info);
+                let mut channels = tables.alert_channels();
+                records.all(|record| record.end.is_some()) && channels.all(|channel| channel.failure.is_none())
+            });
+            is_over && it.receiver.open(OPS).is_empty() && it.receiver.open(SHOP).is_empty()
+        });
+        self.run_for(Duration::from_secs(10));
+        let activity = |it: &Self| (it.swarm.tables().unwrap().index(), it.receiver.messages.len());
+        let before = activity(self);
+        // The leader evaluates every problem twice in this time.
+        self.run_for(Duration::from_secs(65));
+        let Ok(ControlReply::Problems(views)) = self.swarm.request(ControlRequest::ListProblems { since: None }) else {
+            panic!("expected the problems")
+        };
+        assert!(views.iter().all(|view| view.problem.severity == Severity::Info), "{}: {views:#?}", self.swarm.case);
+        // A pinned service is recorded as fragile after some time.
+        let fragile = self.swarm.tables().unwrap().problem_records().filter(|record| record.end.is_none());
+        let is_recorded_now = fragile.map(|it| it.meta.version.0).any(|index| index > before.0);
+        assert!(activity(self) == before || is_recorded_now, "{}: the swarm is not idle", self.swarm.case);
+    }
+
+    /// Makes the running containers of a service fail.
+    pub(super) fn crash(&mut self, name: &str) {
+        let service = Some(self.services[name]);
+        for host in (0..self.swarm.world.hosts.len()).map(HostId) {
+            let containers = self.swarm.world.hosts[host.0].kernel.containers.iter();
+            let running = containers.filter(|(_, it)| it.service == service && it.is_running());
+            for (task, start) in running.map(|(task, it)| (*task, it.start)).collect::<Vec<_>>() {
+                self.swarm.world.on_container_exit(host, task, start, 1);
+            }
+        }
+    }
+
+    /// Begins an update of a service's tasks, if there is a leader.
+    pub(super) fn release(&mut self, name: &str) {
+        let Some(current) = self.swarm.tables().and_then(|tables| tables.service_named(name)).cloned() else { return };
+        let mut spec = Box::new(current.spec.clone());
+        spec.task.container.args = vec![self.now().0.to_string()];
+        let version = current.meta.version;
+        self.swarm.submit(ControlRequest::UpdateService { service: current.id, version, spec, rollback: Rollback::No });
+        self.run_for(Duration::from_secs(1));
+    }
+
+    pub(super) fn finish_release(&mut self, name: &str) {
+        self.run_until("the update completes", |it| {
+            let status = it.swarm.tables().and_then(|tables| tables.service_named(name)?.update_status.as_ref());
+            status.is_some_and(|status| status.state == UpdateState::Completed)
+        });
+    }
+
+    pub(super) fn power_off(&mut self, host: HostId) {
+        self.swarm.world.kill_daemon(host, true);
+    }
+
+    /// Kills a daemon, and starts it again after this time.
+    pub(super) fn interrupt(&mut self, host: HostId, absence: Duration) {
+        self.swarm.world.kill_daemon(host, false);
+        self.return_after(host, absence);
+    }
+
+    /// Does what `systemctl stop shoald` and `start` do.
+    pub(super) fn restart(&mut self, host: HostId, absence: Duration) {
+        self.swarm.world.announce(host, Departure::Restart);
+        self.restarting = Some(host);
+        self.hand_over(host);
+        self.restarting = None;
+        self.interrupt(host, absence);
+    }
+
+    /// Shuts a host down in order, and starts it again after this time.
+    pub(super) fn reboot(&mut self, host: HostId, absence: Duration) {
+        self.swarm.world.feed_agent(host, shoal_worker_core::Input::HostShutdown);
+        self.run_until("the tasks have stopped", |it| {
+            it.swarm.world.hosts[host.0].agent.as_ref().is_some_and(|it| it.core.is_shut_down() && it.saving.is_none())
+        });
+        self.hand_over(host);
+        self.power_off(host);
+        self.return_after(host, absence);
+    }
+
+    pub(super) fn drain(&mut self, host: HostId, time: Duration) {
+        assert!(self.swarm.set_availability(host, Availability::Drain));
+        self.run_for(time);
+        assert!(self.swarm.set_availability(host, Availability::Active));
+    }
+
+    fn hand_over(&mut self, host: HostId) {
+        self.run_for(DEPARTURE_STEP);
+        if self.swarm.world.leader() == Some(host) {
+            self.swarm.world.feed_manager(host, Input::TransferLeadership);
+            // Its worker finds the new leader in this time.
+            self.run_for(Duration::from_secs(1));
+        }
+    }
+
+    fn return_after(&mut self, host: HostId, absence: Duration) {
+        self.run_for(absence);
+        self.swarm.world.boot(host);
+        self.run_for(Duration::from_secs(5));
+    }
+}

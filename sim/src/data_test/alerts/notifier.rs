@@ -1,0 +1,124 @@
+//! Drives a manager's real planner as `manager/src/alerts.rs` does. It plans only when that shell would wake, so a
+//! missing wake-up loses a message here too.
+
+use std::time::Duration;
+
+use shoal_collections::SortedMap;
+use shoal_manager_core::alerts::{Message, Planner, SendError, Standing};
+use shoal_manager_core::problems::without_leader;
+use shoal_proto::model::{AlertRequest, ControlRequest, Timestamp};
+
+use super::super::swarm::Observer;
+use super::receiver::Receiver;
+use crate::event::RequestBody;
+use crate::host::{Host, Requester};
+use crate::network::HostId;
+use crate::world::World;
+
+/// From the arrival of a message until its sender has the answer. A sender that fails in this time causes a repetition.
+const ANSWER_TIME: Duration = Duration::from_millis(200);
+const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
+
+/// It lasts as long as its daemon.
+#[derive(Debug)]
+pub(super) struct Notifier {
+    host: HostId,
+    pub(super) generation: u64,
+    planner: Planner,
+    standing: Standing,
+    wake: Option<Timestamp>,
+    /// The read by which a leader confirms its quorum.
+    confirmation: Option<u64>,
+    reports: SortedMap<u64, AlertRequest>,
+    answers: Vec<(Timestamp, Message, Result<(), SendError>)>,
+}
+
+impl Notifier {
+    pub(super) fn new(host: &Host) -> Self {
+        Self {
+            host: host.id,
+            generation: host.generation,
+            planner: Planner::new(host.node, without_leader, None),
+            standing: Standing::Follower,
+            wake: Some(Timestamp(0)),
+            confirmation: None,
+            reports: SortedMap::new(),
+            answers: Vec::new(),
+        }
+    }
+
+    /// `responses` may include those of other notifiers.
+    pub(super) fn poll(&mut self, world: &mut World<Observer>, receiver: &mut Receiver, responses: &[(u64, bool)]) {
+        let now = world.now();
+        let Some(standing) = standing_of(world, self.host) else { return };
+        if standing != self.standing {
+            if standing == Standing::Leader || self.standing == Standing::Leader {
+                receiver.leader_changed_at = now;
+            }
+            self.standing = standing;
+            self.confirmation = None;
+            self.wake = Some(now);
+        }
+        if world.scenario.alert_changes.remove(&self.host) {
+            self.wake = Some(now);
+        }
+        for (_, message, result) in self.answers.extract_if(.., |answer| answer.0 <= now) {
+            self.planner.sent(message, result, now);
+            self.wake = Some(now);
+        }
+        for &(attempt, is_ok) in responses {
+            if let Some(report) = self.reports.remove(&attempt) {
+                if is_ok {
+                    self.planner.stored(&report);
+                }
+                self.wake = Some(now);
+            } else if self.confirmation == Some(attempt) {
+                self.confirmation = None;
+                self.wake = Some(now + CONFIRMATION_RETRY);
+                if is_ok {
+                    self.plan(world, receiver);
+                }
+            }
+        }
+        if self.confirmation.is_none() && self.wake.is_some_and(|at| at <= now) {
+            if self.standing == Standing::Leader {
+                self.confirmation = Some(self.submit(world, ControlRequest::GetCluster));
+            } else {
+                self.plan(world, receiver);
+            }
+        }
+    }
+
+    fn plan(&mut self, world: &mut World<Observer>, receiver: &mut Receiver) {
+        let now = world.now();
+        let tables = world.hosts[self.host.0].manager.as_ref().unwrap().plane.tables();
+        let due = self.planner.plan(tables, &self.standing, now);
+        self.wake = due.wake;
+        for message in due.messages {
+            let result = receiver.receive(&message, now);
+            self.answers.push((now + ANSWER_TIME, message, result));
+        }
+        for report in due.reports {
+            let attempt = self.submit(world, ControlRequest::Alert { request: Box::new(report.clone()) });
+            self.reports.insert(attempt, report);
+        }
+    }
+
+    fn submit(&self, world: &mut World<Observer>, request: ControlRequest) -> u64 {
+        let attempt = world.rng.bits();
+        world.submit_request(Requester::Client { client: 1, attempt }, self.host, RequestBody::Control(request));
+        attempt
+    }
+}
+
+fn standing_of(world: &World<Observer>, host: HostId) -> Option<Standing> {
+    let process = world.hosts[host.0].manager.as_ref()?;
+    Some(if process.is_leader() {
+        Standing::Leader
+    } else if process.leader_elsewhere().is_some() {
+        Standing::Follower
+    } else {
+        let others = world.hosts.iter().filter(|other| other.id != host && other.manager.is_some());
+        Standing::Leaderless(others.filter(|it| world.network.connects(host, it.id)).map(|it| it.node).collect())
+    })
+}
