@@ -153,12 +153,16 @@ impl<K: Ord + Clone> Ratios<K> {
         Self { threshold, samples: 0, windows: SortedMap::new(), reported: reported.into_iter().collect() }
     }
 
-    /// Takes a sample of every subject that exists, and returns the percentages to report.
+    /// Takes a sample of each subject, and returns the percentages to report.
     fn observe(&mut self, shares: Vec<(K, Share)>) -> Vec<(K, u8)> {
         let Threshold { start, end, samples, part_min } = *self.threshold;
         self.samples += 1;
         let mut windows = take(&mut self.windows);
         let reported = take(&mut self.reported);
+        // A route that a new proxy has not yet served has no sample.
+        if self.samples < samples {
+            self.reported.clone_from(&reported);
+        }
         for (key, share) in shares {
             let mut window = windows.remove(&key).unwrap_or_default();
             window.truncate(samples - 1);

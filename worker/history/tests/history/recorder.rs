@@ -46,7 +46,8 @@ impl Host {
     }
 
     fn read(&mut self) -> Option<Frame> {
-        let mut reading = Reading { routes: Some(Ok(vec![self.route.clone()])), ..self.reading.clone() };
+        let served = (self.route.totals.requests() > 0).then(|| self.route.clone());
+        let mut reading = Reading { routes: Some(Ok(Vec::from_iter(served))), ..self.reading.clone() };
         reading.containers.push(self.task.clone());
         self.recorder.record(&reading)
     }
@@ -144,7 +145,10 @@ fn a_route_needs_several_errors_and_a_restart_does_not_clear_it() {
     let failing = host.run(1, |host| host.serve(1, 1));
     assert_eq!(failing.failing_routes[0].error_percent, 100);
     host.restart_daemon();
-    assert_eq!(host.run(11, |_| ()), failing);
+    assert_eq!(host.run(5, |_| ()), failing);
+    // An upgrade replaces the proxy.
+    host.route.totals = Sample::default();
+    assert_eq!(host.run(6, |_| ()), failing);
     assert_eq!(host.run(1, |_| ()), HealthReport::default());
     assert_eq!(host.run(40, |host| host.serve(100, 5)), HealthReport::default());
 }
