@@ -23,7 +23,6 @@ mod table;
 
 use data_path::RunLength;
 use shoal_cluster_tests::Engine;
-use table::Table;
 
 fn main() {
     shoal_cluster_tests::poll_closely();
@@ -50,7 +49,7 @@ fn main() {
         std::process::exit(2);
     }
     let engines: &[Engine] = if shoal_only { &[Engine::Shoal] } else { &[Engine::Docker, Engine::Shoal] };
-    let mut table = Table::new();
+    let mut table = table::Table::new();
     for measurement in measure::ALL {
         if !selected.is_empty() && !selected.iter().any(|name| name == measurement.name) {
             continue;
