@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
-    AlertChannel, AlertChannelId, AlertRequest, Announced, ChannelKind, NodeId, ProblemRecord, Timestamp,
+    AlertChannel, AlertChannelId, AlertRequest, Announced, ChannelKind, NodeId, ProblemRecord, SubjectKind, Timestamp,
 };
 
 use super::due::{causes, delay_cap, is_in_stacks, news};
@@ -273,6 +273,7 @@ fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> V
     let caused = tables.problem_records().filter(|record| {
         record.end.is_none_or(|end| end.at >= cause.problem.since)
             && record.problem.subject != cause.problem.subject
+            && record.problem.subject.kind != SubjectKind::Swarm
             && is_in_stacks(channel, &record.problem)
             && causes(tables, &record.problem).any(|it| it.id == cause.id)
     });

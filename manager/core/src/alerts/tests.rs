@@ -29,6 +29,7 @@ fn node(number: u128) -> NodeId {
 
 fn problem(rule: Rule, id: &str, stack: Option<&str>) -> Problem {
     let subject = ProblemSubject {
+        kind: if id == "quorum" { SubjectKind::Swarm } else { SubjectKind::Service },
         id: id.to_owned(),
         name: id.to_owned(),
         stack: stack.map(str::to_owned),
@@ -205,7 +206,9 @@ fn a_cause_is_one_message_for_those_who_get_it() {
     swarm.add(AlertChannelSpec { stacks: vec!["shop".to_owned()], ..spec("team", ChannelKind::Slack) });
     let host = problem(Rule::NodeDown, "host", None);
     let web = caused("web", "shop", &host);
-    let ids = [&host, &web, &caused("route", "shop", &web), &caused("db", "bank", &host)].map(|it| swarm.start(it));
+    let quorum = Problem { caused_by: Some(host.key()), ..problem(Rule::QuorumAtRisk, "quorum", None) };
+    let ids =
+        [&host, &web, &caused("route", "shop", &web), &caused("db", "bank", &host), &quorum].map(|it| swarm.start(it));
     assert_eq!(swarm.run(1), ["ops +host(db, route, web)", "team +web(route)"]);
     swarm.planner = planner(2);
     assert_eq!(swarm.run(600), [""; 0]);
