@@ -6,8 +6,6 @@ mod channel;
 mod formats;
 mod mail;
 mod secrets;
-#[cfg(test)]
-mod tests;
 
 use hyper::header::RETRY_AFTER;
 use hyper_util::client::legacy::Client;
@@ -161,3 +159,6 @@ async fn request(message: &Message) -> Result<(), SendError> {
     let retry_after = response.headers().get(RETRY_AFTER).and_then(retry_after);
     Err(SendError { message: format!("{destination} returned {status}{advice}"), retry_after })
 }
+
+#[cfg(test)]
+mod tests;
