@@ -217,10 +217,12 @@ async fn a_restart_is_announced_and_a_silent_leader_does_not_block_it() {
     let mut leader = with_timeout(manager.session()).await;
     leader.send_assignments(&set(&[(1, TaskState::Running)])).await;
     with_timeout(leader.until(1, TaskState::Running)).await;
-    with_timeout(worker.announcer.announce_and_wait(Departure::Restart)).await;
+    with_timeout(worker.announcer.announce_exit()).await;
     assert_eq!(leader.departure(), Departure::Restart);
+    assert!(worker.announcer.has_left());
     leader.stop_responding();
-    with_timeout(worker.announcer.announce_and_wait(Departure::Restart)).await;
+    with_timeout(worker.announcer.announce_exit()).await;
+    assert!(!worker.announcer.has_left(), "another session must repeat what was not acknowledged");
     assert_eq!(host.containers.state(task_id(1)), Some(FakeState::Running));
     worker.kill().await;
 }

@@ -73,6 +73,10 @@ impl Session {
         let mut no_session = NoSessionTimer::begin(Instant::now());
         let (mut redirects, mut removals) = (0, 0);
         loop {
+            // A new session clears the stored departure, and the daemon may exit before it has repeated that.
+            if self.parts.announcer.has_left() {
+                return std::future::pending().await;
+            }
             let Some(address) = self.manager_picker.next() else {
                 tracing::error!("no manager address is known; this worker cannot connect to its swarm");
                 return;

@@ -3,6 +3,9 @@
 //! The session sends all pending reports and then a heartbeat that carries the departure. The reply to that heartbeat
 //! acknowledges both. Every later heartbeat, in any session, repeats the departure.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use shoal_proto::grpc::Departure;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -15,6 +18,7 @@ pub(crate) struct Announcer {
     latest: watch::Sender<Announcement>,
     /// The number of the last acknowledged announcement; `None` while there is no session.
     acknowledged: watch::Sender<Option<u64>>,
+    has_left: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,6 +49,19 @@ impl Announcer {
         if timeout(ANNOUNCE_TIMEOUT, done).await.is_err() {
             tracing::warn!(?departure, "the leader did not acknowledge this node's departure in time");
         }
+    }
+
+    /// Announces that the daemon is about to exit, like [`Self::announce_and_wait`].
+    pub(crate) async fn announce_exit(&self) {
+        self.announce_and_wait(Departure::Restart).await;
+        let number = self.latest.borrow().number;
+        let acknowledged = *self.acknowledged.borrow();
+        self.has_left.store(acknowledged == Some(number), Ordering::Relaxed);
+    }
+
+    /// Returns whether the leader has acknowledged the daemon's exit.
+    pub(crate) fn has_left(&self) -> bool {
+        self.has_left.load(Ordering::Relaxed)
     }
 
     pub(super) fn open_session(&self) -> SessionAnnouncer {

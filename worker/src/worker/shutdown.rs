@@ -13,9 +13,9 @@ use crate::state::StateFiles;
 
 impl WorkerHandle {
     /// Tells the leader that the daemon stops while its containers keep running, so that the node keeps its tasks for
-    /// the node grace period. Waits at most a second for the reply.
+    /// the node grace period. Waits at most a second for the reply, and opens no further session after one.
     pub async fn announce_restart(&self) {
-        self.parts.announcer.announce_and_wait(Departure::Restart).await;
+        self.parts.announcer.announce_exit().await;
     }
 
     /// Announces a host shutdown, takes the tasks out of load balancing, stops all containers and unpublishes the

@@ -139,11 +139,14 @@ impl ControlPlane {
     }
 
     fn transfer(&mut self) {
-        if self.leader.is_some()
-            && let Some(target) = self.members().transfer_target()
-        {
-            self.raft.transfer_to(target);
+        let Some(target) = self.members().transfer_target() else { return };
+        let Some(leader_state) = &mut self.leader else { return };
+        // Raft refuses proposals during a transfer, and this node's own departure may be among the pending writes.
+        if leader_state.propose(&mut self.raft).is_err() {
+            self.step_down();
+            return;
         }
+        self.raft.transfer_to(target);
     }
 
     fn reject_without_leader(&mut self, id: RequestId) {

@@ -39,7 +39,7 @@ impl LeaderState {
     }
 
     /// Proposes all pending writes.
-    pub(super) fn propose(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
+    pub(crate) fn propose(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
         self.prepare_command();
         while let Some((index, prepared)) = self.prepared.pop_front() {
             let bytes = self.encode(&prepared)?;
