@@ -5,7 +5,9 @@
 use std::time::Duration;
 
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
-use shoal_proto::model::{Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Timestamp};
+use shoal_proto::model::{
+    Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Severity, Timestamp,
+};
 
 use super::check::{Check, Finding, Key, Subject, family};
 use crate::alerts::{delay_cap, is_due, silenced_until, skip_unheard};
@@ -139,8 +141,7 @@ impl Tracker {
                     continue;
                 }
             } else if (has_taken_over || entry.finding.problem.since >= self.elected_at)
-                // One stack's problems must not displace those of the nodes.
-                && (open < PROBLEM_RECORDS_MAX || entry.written.is_some() || matches!(key.0, Subject::Node(_)))
+                && (entry.written.is_some() || has_room(&key.0, entry.finding.problem.severity, open))
                 && let Some(problem) = entry.next_write(tables, cause, now)
             {
                 open += usize::from(entry.written.is_none());
@@ -205,6 +206,17 @@ impl Entry {
             || tables.problem_record(*id).is_none();
         is_due.then(|| Problem { caused_by, severity: found.severity.max(old.severity), ..found.clone() })
     }
+}
+
+/// Returns whether another record may be opened. Lesser problems leave room for worse ones, and no stack's problems
+/// displace those of the swarm itself.
+fn has_room(subject: &Subject, severity: Severity, open: usize) -> bool {
+    let open_max = match severity {
+        Severity::Info => PROBLEM_RECORDS_MAX / 4,
+        Severity::Warning => PROBLEM_RECORDS_MAX / 4 * 3,
+        Severity::Critical => PROBLEM_RECORDS_MAX,
+    };
+    open < open_max || matches!(subject, Subject::Node(_) | Subject::Swarm | Subject::Channel(_))
 }
 
 /// Returns the record to write, which keeps what the channels have accepted.

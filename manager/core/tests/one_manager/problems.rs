@@ -485,6 +485,22 @@ fn a_missing_report_resolves_nothing() {
 }
 
 #[test]
+fn lesser_problems_leave_room_for_worse_ones() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.alert-delay", "2s").unwrap();
+    let containers = |prefix: &str| -> Vec<(Workload, u8)> {
+        (0..1000).map(|number| (Workload::Container(format!("{prefix}{number}")), 95)).collect()
+    };
+    swarm.report(HealthReport { throttled: containers("a"), ..HealthReport::default() });
+    swarm.wait(15);
+    assert_eq!(swarm.records(false).len(), 500);
+    let near_memory_limit = containers("b");
+    swarm.report(HealthReport { throttled: containers("a"), near_memory_limit, ..HealthReport::default() });
+    swarm.wait(15);
+    assert_eq!(swarm.records(false).len(), 1500);
+}
+
+#[test]
 fn a_disk_that_fills_up_stays_one_record() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "2s").unwrap();
