@@ -32,8 +32,9 @@ pub fn is_due(tables: &Tables, record: &ProblemRecord, now: Timestamp) -> bool {
 /// Must be called when a record ends. If it ends while it is silenced or folded, it is then never announced, even after
 /// the silence or the record of its cause is gone.
 pub fn skip_unheard(tables: &Tables, record: &mut ProblemRecord, now: Timestamp) {
+    let is_silenced = silenced_until(tables, &record.problem, now).is_some();
     for channel in tables.alert_channels() {
-        if accepts(channel, &record.problem) && is_held_back(tables, channel, &record.problem, now) {
+        if accepts(channel, &record.problem) && (is_silenced || is_folded(tables, channel, &record.problem)) {
             record.announced.entry(channel.id).or_insert(Announced::End);
         }
     }
@@ -60,7 +61,7 @@ pub(super) fn news(
 
 /// Returns whether the channel should hear that the problem has started.
 pub(super) fn is_wanted(tables: &Tables, channel: &AlertChannel, problem: &Problem, now: Timestamp) -> bool {
-    accepts(channel, problem) && !is_held_back(tables, channel, problem, now)
+    accepts(channel, problem) && !is_folded(tables, channel, problem) && silenced_until(tables, problem, now).is_none()
 }
 
 pub(super) fn is_in_stacks(channel: &AlertChannel, problem: &Problem) -> bool {
@@ -84,9 +85,8 @@ fn accepts(channel: &AlertChannel, problem: &Problem) -> bool {
     is_selected && spec.kind != ChannelKind::Heartbeat && is_in_stacks(channel, problem)
 }
 
-fn is_held_back(tables: &Tables, channel: &AlertChannel, problem: &Problem, now: Timestamp) -> bool {
+fn is_folded(tables: &Tables, channel: &AlertChannel, problem: &Problem) -> bool {
     causes(tables, problem).any(|cause| accepts(channel, &cause.problem))
-        || silenced_until(tables, problem, now).is_some()
 }
 
 fn covers(tables: &Tables, scope: &SilenceScope, problem: &Problem) -> bool {
