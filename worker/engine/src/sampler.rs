@@ -1,7 +1,7 @@
 //! Samples all running containers at once, without the keeper.
 //!
 //! Each container's meter is kept in the container table, which drops it when the run ends. All meters are dropped when
-//! sampling stops, so a host that nobody monitors pays nothing.
+//! full samples stop, so a host that nobody monitors keeps only the files of the main counters open, for its history.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 

@@ -15,7 +15,7 @@ pub(crate) const STEPS: [u64; 13] = [15, 30, 60, 120, 300, 600, 1200, 1800, 3600
 /// The steps into which a range is divided: about as many as a chart can show.
 pub const POINTS_MAX: u64 = 360;
 
-/// The entries of each list in a report. The leader keeps no more.
+/// The entries of each list in a report. The leader holds the reports of all nodes in memory.
 pub(crate) const REPORT_ENTRIES_MAX: usize = 100;
 /// How long a kill stays in the report. A saved report that is older says nothing about the present.
 pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_mins(30);
