@@ -1,13 +1,14 @@
 //! `shoal alert`: the channels to which problems are announced, and silences. No message repeats a URL or a password.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use shoal_api::types::{Channel, ChannelRequest, Silence};
+use shoal_syntax::duration::parse_with_days;
 use shoal_syntax::problem::{ChannelKind, Severity};
 
 use crate::error::{EXIT_SUCCESS, Error, try_each};
-use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pem::pem_file;
 use crate::input::{read_hidden, read_text};
@@ -75,9 +76,9 @@ pub(crate) struct AddArgs {
 pub(crate) struct SilenceArgs {
     #[command(subcommand)]
     command: Option<SilenceCommand>,
-    /// How long the silence lasts, such as 2h
-    #[arg(long = "for", value_name = "duration", required = true)]
-    duration: Option<PositiveNanoseconds>,
+    /// How long the silence lasts, such as 2h or 7d
+    #[arg(long = "for", value_name = "duration", required = true, value_parser = parse_with_days)]
+    duration: Option<Duration>,
     /// Only this rule, such as node_down, or the problem with this ID
     #[arg(long, value_name = "string")]
     problem: Option<String>,
@@ -120,7 +121,7 @@ impl AlertCommand {
                 Some(SilenceCommand::Rm { ids }) => remove(client, SILENCES, ids, "end the silence").await,
             },
             Self::Test { name } => {
-                let sent = client.post(format!("{CHANNELS}/{name}/test"), "test the channel").done().await;
+                let sent = client.post(path_of(CHANNELS, &name)? + "/test", "test the channel").done().await;
                 sent.and_then(|()| print_line(&format!("The receiver of {name} accepted the test message.")))
             }
         };
@@ -209,7 +210,7 @@ async fn silence(args: SilenceArgs, client: &Client) -> Result<(), Error> {
         service: args.service.unwrap_or_default(),
         node: args.node.unwrap_or_default(),
         comment: args.comment.unwrap_or_default(),
-        duration: args.duration.map_or(0, |duration| duration.0.unsigned_abs()),
+        duration: args.duration.map_or(0, |duration| duration.as_nanos().try_into().unwrap_or(u64::MAX)),
         ..Silence::default()
     };
     let added: Silence = client.post(SILENCES, "add the silence").json(&request).fetch().await?;
@@ -246,9 +247,17 @@ async fn list_silences(format: &ListFormat, client: &Client) -> Result<(), Error
     })
 }
 
+/// A URL in place of the name would select another endpoint, which looks like an older daemon.
+fn path_of(collection: &str, name: &str) -> Result<String, Error> {
+    if name.is_empty() || name.contains('/') {
+        return Err(Error::usage("the name is empty or contains a slash", "give a channel's name or a silence's ID"));
+    }
+    Ok(format!("{collection}/{name}"))
+}
+
 async fn remove(client: &Client, path: &str, names: &[String], action: &'static str) -> Result<(), Error> {
     let remove_one = async |name: &str| {
-        client.delete(format!("{path}/{name}"), action).done().await.map_err(Error::or_unsupported)?;
+        client.delete(path_of(path, name)?, action).done().await.map_err(Error::or_unsupported)?;
         print_line(name)
     };
     Error::all(try_each(names, remove_one).await.1)

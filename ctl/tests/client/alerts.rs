@@ -132,6 +132,8 @@ fn mistakes_are_refused_without_repeating_the_url() {
     for arguments in [
         "add ops hooks.example.com/T0/token".to_owned(),
         format!("add {URL}"),
+        format!("test {URL}"),
+        format!("rm {URL}"),
         format!("add ops {URL} {URL}"),
         format!("add ops {URL} --password-stdin"),
         format!("add ops {URL} --heartbeat --releases"),
@@ -162,9 +164,12 @@ fn silences_are_added_listed_and_ended() {
         "GET" => ok(json!([{"ID": "s1", "Node": "host2"}])),
         _ => ok(json!({"ID": "s1"})),
     });
-    assert_eq!(run(&fake, "alert silence --node host2 --problem node_down --for 2s").1, "s1\n");
+    assert_eq!(run(&fake, "alert silence --node host2 --problem node_down --for 2d").1, "s1\n");
     let sent = fake.take()[0].json();
-    assert_eq!(json!([sent["Node"], sent["Problem"], sent["Duration"]]), json!(["host2", "node_down", 2_000_000_000]));
+    assert_eq!(
+        json!([sent["Node"], sent["Problem"], sent["Duration"]]),
+        json!(["host2", "node_down", 172_800_000_000_000_u64])
+    );
     assert_eq!(run(&fake, "alert silence ls --format {{.Node}}").1, "host2\n");
     assert_eq!(run(&fake, "alert silence rm s1").1, "s1\n");
     assert_eq!(targets(&fake), ["/shoal/alerts/silences", "/shoal/alerts/silences/s1"]);
