@@ -211,8 +211,10 @@ groups:
 
       - alert: ShoalDataCopyProblem
         expr: >-
-          last_over_time(max by (subject, kind) (shoal_data_copy_problem)[1m:15s]) == 1
-          and on (subject) label_replace(shoal:problem{rule="data_copy_problem"}, "subject", "$1", "name", "(.*)")
+          label_replace(
+            last_over_time(max by (subject, kind) (shoal_data_copy_problem)[1m:15s]) == 1,
+            "service", "$1", "subject", "(.*)[.].*"
+          ) and on (service) shoal:problem{rule="data_copy_problem"}
         labels: {severity: critical}
         annotations:
           summary: The {{ $labels.kind }} of {{ $labels.subject }} is late or has failed.

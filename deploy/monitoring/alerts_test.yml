@@ -179,6 +179,9 @@ tests:
       - {series: 'shoal_problem{rule="data_copy_problem", kind="volume", name="db.1", service="db"}', values: '1'}
       - {series: 'shoal_data_copy_problem{instance="a", subject="db.1", kind="backup"}', values: '1'}
       - {series: 'shoal_data_copy_problem{instance="a", subject="db.1", kind="standby"}', values: '0'}
+      - {series: 'shoal_data_copy_problem{instance="a", subject="db.2", kind="backup"}', values: '1'}
+      - {series: 'shoal_problem{rule="data_copy_problem", kind="swarm", name="swarm"}', values: '1'}
+      - {series: 'shoal_data_copy_problem{instance="a", subject="swarm", kind="backup"}', values: '1'}
       - {series: 'shoal_data_copy_problem{instance="a", subject="cache.1", kind="standby"}', values: '1'}
     alert_rule_test:
       - alertname: ShoalVolumeLeftBehind
@@ -187,8 +190,12 @@ tests:
             exp_annotations: {summary: "Service db left its volume data behind on host2.", description: *status}
       - alertname: ShoalDataCopyProblem
         exp_alerts:
-          - exp_labels: {severity: critical, subject: db.1, kind: backup}
+          - exp_labels: {severity: critical, service: db, subject: db.1, kind: backup}
             exp_annotations: {summary: "The backup of db.1 is late or has failed.", description: *status}
+          - exp_labels: {severity: critical, service: db, subject: db.2, kind: backup}
+            exp_annotations: {summary: "The backup of db.2 is late or has failed.", description: *status}
+          - exp_labels: {severity: critical, subject: swarm, kind: backup}
+            exp_annotations: {summary: "The backup of swarm is late or has failed.", description: *status}
 
   - name: a disk is full
     interval: 15s
