@@ -400,6 +400,7 @@ impl Check<'_> {
                 let record = self.tables.newest_problem_record(&scope.problem);
                 scope.stack = record.and_then(|it| it.problem.subject.stack.clone()).unwrap_or_default();
                 self.unless(operates(&scope.stack), Right::Operate, "the whole swarm", "")
+                    .map_err(|error| forbidden(format!("{error}; limit the silence with --stack or --service")))
             }
             AlertRequest::RemoveSilence { reference } => {
                 let stack = &find_silence(self.tables, reference)?.scope.stack;
