@@ -110,6 +110,9 @@ impl AlertBackend for Alerts {
     }
 
     async fn test_channel(&self, name: &str) -> Result<(), ApiError> {
+        if !self.channels().await?.iter().any(|channel| channel.name == name) {
+            return Err(ApiError::not_found(format!("channel {name} not found")));
+        }
         alerts::test(self.swarm.control()?.manager(), name).await.map_err(ApiError::conflict)
     }
 
