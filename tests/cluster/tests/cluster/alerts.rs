@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Swarm, hold_for, run_ok};
 
-use self::receivers::{CHANNELS, Receivers, SECRETS, power_on};
+use self::receivers::{CHANNELS, Receivers, SECRETS, power_off, power_on};
 use super::routes::wait_has;
 
 /// The error of a task repeats this path.
@@ -23,18 +23,10 @@ fn kinds() -> [&'static str; 8] {
     CHANNELS.map(|(kind, ..)| kind)
 }
 
-fn shorten_delays(swarm: &Swarm, delay: &str) {
-    // These depend on the machine that runs the tests.
-    for rule in ["node_pressure", "disk_filling_up", "disk_full"] {
-        swarm.cli_ok(&format!("alert silence --for 1h --problem {rule}"));
-    }
-    swarm.cli_ok(&format!("swarm update --alert-delay {delay}"));
-}
-
 /// Creates the service `api`, whose tasks cannot start.
 fn start_crash_loop(swarm: &Swarm, host: usize, image: &str) {
     let create = format!(
-        "service create -d --name api --replicas 2 --restart-delay 0s --constraint node.hostname==host{}",
+        "service create -d --name api --replicas 2 --restart-delay 1s --constraint node.hostname==host{}",
         host + 1
     );
     let mut arguments: Vec<&str> = create.split(' ').collect();
@@ -57,13 +49,12 @@ fn end_crash_loop(swarm: &Swarm, receivers: &mut Receivers) {
 #[test]
 fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
     let mut swarm = Swarm::new(Client::Shoal, 1, 0);
-    let mut receivers = Receivers::start(&mut swarm);
+    let mut receivers = Receivers::start(&mut swarm, "5s");
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
     for kind in kinds() {
         swarm.cli_ok(&format!("alert test {kind}"));
     }
-    shorten_delays(&swarm, "5s");
     start_crash_loop(&swarm, 0, &image);
     for kind in kinds() {
         wait_crash_loop(&mut receivers, kind);
@@ -88,7 +79,7 @@ fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
 #[test]
 fn four_failures_of_three_hosts_each_arrive_once() {
     let mut swarm = Swarm::new(Client::Shoal, 3, 0);
-    let mut receivers = Receivers::start(&mut swarm);
+    let mut receivers = Receivers::start(&mut swarm, "10s");
     let registry = swarm.start_registry();
     let image = registry.push_shell("shell", "1");
     let leader = swarm.leader(0);
@@ -98,7 +89,6 @@ fn four_failures_of_three_hosts_each_arrive_once() {
     swarm.cli_ok(&format!("{create} cache --constraint node.hostname==host{} {image} sleep 1000", leader + 1));
     swarm.wait_running(0, "web", 3, &[]);
     swarm.wait_running(0, "cache", 1, &[]);
-    shorten_delays(&swarm, "10s");
 
     // Slack is unavailable from before the crash loop until after the leader's loss.
     let outage = swarm.directory().join("slack.down");
@@ -112,7 +102,7 @@ fn four_failures_of_three_hosts_each_arrive_once() {
     // A message is repeated if its sender dies before the delivery is committed.
     receivers.wait_heartbeat();
     receivers.wait_heartbeat();
-    swarm.hosts[leader].power_off();
+    power_off(&mut swarm, leader);
     let lost_host = format!("Node host{} is down", leader + 1);
     for kind in &kinds()[1..] {
         receivers.wait_start(kind, &lost_host, &["systemctl status shoald", "cache"]);
@@ -160,7 +150,7 @@ fn fail_a_backup(swarm: &Swarm, receivers: &mut Receivers, image: &str) {
 fn lose_the_quorum(swarm: &mut Swarm, receivers: &mut Receivers) {
     receivers.wait_heartbeat();
     for host in [1, 2] {
-        swarm.hosts[host].power_off();
+        power_off(swarm, host);
     }
     for kind in kinds() {
         receivers.wait_start(kind, LOST_QUORUM, &["shoal swarm recover"]);

@@ -41,12 +41,14 @@ impl Notice {
 }
 
 impl Receivers {
-    /// Restarts the hosts so that the services' real names lead to the stand-ins, and adds the channels.
-    pub(super) fn start(swarm: &mut Swarm) -> Self {
+    /// Restarts the hosts so that the services' real names lead to the stand-ins, caps the rules' delays, and adds the
+    /// channels.
+    pub(super) fn start(swarm: &mut Swarm, delay: &str) -> Self {
         let number = swarm.hosts.len() + 1;
+        fs::write(swarm.directory().join("receivers.py"), SCRIPT).unwrap();
         // Debian's aiosmtpd is installed only for Debian's Python.
         let mut python = swarm.lan.command(number, "/usr/bin/python3");
-        python.args(["-c", SCRIPT, &swarm.lan.address(number)]).current_dir(swarm.directory());
+        python.args(["receivers.py", &swarm.lan.address(number)]).current_dir(swarm.directory());
         let mut script = Follower::start(&mut python);
         script.wait("start", TIMEOUT, |lines| lines.iter().any(|line| line == "ready"));
         for host in 0..swarm.hosts.len() {
@@ -54,6 +56,11 @@ impl Receivers {
             power_on(swarm, host);
         }
         swarm.wait_ready(swarm.hosts.len());
+        // These depend on the machine that runs the tests.
+        for rule in ["node_pressure", "disk_filling_up", "disk_full"] {
+            swarm.cli_ok(&format!("alert silence --for 1h --problem {rule}"));
+        }
+        swarm.cli_ok(&format!("swarm update --alert-delay {delay}"));
 
         let directory = swarm.directory().display();
         let add = format!("alert add --ca {directory}/ca.pem");
@@ -117,7 +124,14 @@ impl Receivers {
     }
 }
 
+/// Also cuts the link. A kernel that still answers would mean that only the daemon has stopped.
+pub(super) fn power_off(swarm: &mut Swarm, host: usize) {
+    swarm.hosts[host].partition();
+    swarm.hosts[host].power_off();
+}
+
 pub(super) fn power_on(swarm: &mut Swarm, host: usize) {
+    swarm.hosts[host].heal();
     let file = swarm.directory().join("hosts");
     swarm.hosts[host].start_with_hosts_file(&file);
 }
