@@ -7,6 +7,7 @@
 import { seconds } from './format.js';
 import { groupBy } from './group-by.js';
 import { load } from './resource.js';
+import { store } from './store.js';
 
 /** @type {Record<Problem['Severity'], Tone>} */
 const TONES = { critical: 'bad', warning: 'warning', info: 'busy' };
@@ -21,7 +22,7 @@ const indexes = new WeakMap();
  * @returns {Resource<{Problems: Problem[]}>}
  */
 export function currentProblems() {
-  return load('/problems', { every: 500 });
+  return load('/problems', { revision: store.revision, every: 2000, rest: 1000 });
 }
 
 /**

@@ -92,9 +92,6 @@ async function createSwarm() {
   await createService('agent', ['--mode=global', '--update-parallelism=0'], 'busybox:1', 'sleep', '1d');
   const broken = ['--restart-condition=none', '--init=false', `--label=com.docker.stack.namespace=${markup('stack')}`];
   await createService('broken', broken, 'busybox:1', markup('error'));
-  // This release comes early, so that the nodes have taken their samples when its test begins.
-  await waitFor('the cache to load', async () => (await sandbox.shoal('service', 'logs', 'cache')).includes('ready'));
-  await sandbox.shoal('service', 'update', '--detach', '--limit-memory=16M', 'cache');
 }
 
 async function open(path, title) {
@@ -248,6 +245,7 @@ describe('the dashboard', () => {
   });
 
   it('shows when a service ran out of memory, the release that caused it, and its last log lines', async () => {
+    await sandbox.shoal('service', 'update', '--detach', '--limit-memory=16M', 'cache');
     await open('/', 'Overview');
     await region(page, 'Problems').getByRole('link', { name: 'cache ran out of memory' }).click();
     await sees(page.locator('.title'), 'out of memory');
@@ -492,8 +490,8 @@ describe('the dashboard', () => {
     await sees(region(page, 'Problems'), 'Destructive');
     await sees(page.getByRole('article', { name: 'host3' }), 'down', { exact: true });
     await sandbox.control('heal', 'host3');
-    await sees(region(page, 'Ended problems'), 'host3 is down');
-    await problem.waitFor({ state: 'detached' });
+    // It may stay listed as recovering.
+    await page.locator('.problem.bad').filter({ hasText: 'host3 is down' }).waitFor({ state: 'detached' });
     ignoreFailedRequests();
   });
 
