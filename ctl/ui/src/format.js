@@ -57,6 +57,16 @@ export function timestamp(time) {
 }
 
 /**
+ * Replaces the UTC times in a message from the daemon, so that they agree with the other times on screen.
+ * @param {string} text
+ */
+export function withLocalTimes(text) {
+  return text.replace(/\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ/g, (time) =>
+    Date.parse(time) ? timestamp(Date.parse(time)) : time,
+  );
+}
+
+/**
  * Returns the value of a `datetime-local` input, which omits zero seconds.
  * @param {number} time
  */

@@ -46,7 +46,11 @@ export function chartCard({ title, series, unit, isCount }, timeline) {
   const selected = isTotal ? points : points.filter((point) => point.time <= time && time < point.time + step);
   const readings = series.map(({ label, value, style }) => {
     const values = selected.flatMap((point) => value(point) ?? []);
-    return { label, style, text: values.length > 0 ? unit.format(values.reduce((sum, next) => sum + next)) : '–' };
+    return {
+      label,
+      style,
+      text: values.length > 0 ? unit.format(values.reduce((sum, next) => sum + next)) : 'no data',
+    };
   });
   const when = isTotal ? 'In total' : timestamp(selected[0]?.time ?? time);
   const slider = {

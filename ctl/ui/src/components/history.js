@@ -66,7 +66,7 @@ const CHARTS = {
       unit: BYTES,
       series: [
         { label: 'Used', value: (point) => (point.DiskTotal ? point.DiskUsed : null), style: 'busy' },
-        { label: 'Size', value: (point) => point.DiskTotal || null, style: 'neutral limit' },
+        { label: 'Usable', value: (point) => point.DiskTotal || null, style: 'neutral limit' },
       ],
     },
     RESTARTS,

@@ -5,7 +5,7 @@
 
 import { advice } from '../advice.js';
 import { h } from '../dom.js';
-import { count, duration, number, seconds, sentence, timestamp } from '../format.js';
+import { count, duration, number, seconds, sentence, timestamp, withLocalTimes } from '../format.js';
 import { condense, isEvent, problemStatus, ruleName } from '../problems.js';
 import { hasRole } from '../rights.js';
 import { url } from '../router.js';
@@ -131,7 +131,7 @@ function subjectLink(subject) {
 
 /** @param {string} text Its commands are in backticks. */
 function withCode(text) {
-  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? h('code', {}, part) : part));
+  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? h('code', {}, part) : withLocalTimes(part)));
 }
 
 /**

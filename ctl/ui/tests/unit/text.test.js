@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
 import { advice } from '../../src/advice.js';
-import { relative, shortImage, shortName, timestamp } from '../../src/format.js';
+import { relative, shortImage, shortName, timestamp, withLocalTimes } from '../../src/format.js';
 import { commandLine, exactDuration, healthCheck, restartPolicy, updatePolicy } from '../../src/settings.js';
 import { NOW } from './objects.js';
 
@@ -37,6 +37,10 @@ it('a timestamp has the local date, with the offset that applied at that time', 
   process.env.TZ = 'Europe/Berlin';
   assert.equal(timestamp(Date.UTC(2030, 11, 31, 23, 0, 5, 999)), '2031-01-01 00:00:05');
   assert.equal(timestamp(Date.UTC(2030, 6, 1, 12)), '2030-07-01 14:00:00');
+  assert.equal(
+    withLocalTimes('2030-07-01T12:00:00Z, 2030-99-01T12:00:00Z'),
+    '2030-07-01 14:00:00, 2030-99-01T12:00:00Z',
+  );
 });
 
 it('a relative time tolerates a clock that is slightly behind', () => {
