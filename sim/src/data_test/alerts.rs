@@ -92,7 +92,7 @@ fn a_manager_whose_node_still_works_is_one_message() {
     it.swarm.world.hosts[follower.0].manager = None;
     it.run_for(seconds(330));
     assert_eq!(it.receiver.transcript(OPS), [format!("manager_unreachable {}", hostname(follower))]);
-    assert_eq!(it.receiver.messages[0].affected, "swarm");
+    assert_eq!(it.receiver.messages[0].affected, "");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use shoal_collections::{IndirectSort, SortedMap};
-use shoal_proto::model::{Problem, ProblemState, ProblemView, Timestamp};
+use shoal_proto::model::{Problem, ProblemState, ProblemView, SubjectKind, Timestamp};
 use shoal_syntax::access::{Right, Rights};
 
 use crate::alerts::silenced_until;
@@ -77,7 +77,7 @@ pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<
     for view in &mut folded {
         view.affected.indirect_sort_by(|left, right| (&left.name, left).cmp(&(&right.name, right)));
         view.affected.dedup();
-        view.affected.retain(|subject| *subject != view.problem.subject);
+        view.affected.retain(|subject| *subject != view.problem.subject && subject.kind != SubjectKind::Swarm);
     }
     folded
 }

@@ -107,6 +107,7 @@ fn four_failures_of_three_hosts_each_arrive_once() {
     for kind in &kinds()[1..] {
         receivers.wait_start(kind, &lost_host, &["systemctl status shoald", "cache"]);
     }
+    assert!(swarm.cli(survivor, &["status"]).out.contains("Affects: cache\n"));
     fs::remove_file(outage).unwrap();
     wait_crash_loop(&mut receivers, "slack");
     receivers.wait_start("slack", &lost_host, &["systemctl status shoald", "cache"]);
