@@ -44,7 +44,7 @@ fn each_row_is_unique_and_in_its_section() {
 
 #[test]
 fn values_are_checked_by_their_kind() {
-    let cases: [(&str, &[&str], &[&str], &str); 7] = [
+    let cases: [(&str, &[&str], &[&str], &str); 8] = [
         (label::AT_MOST_ONE, &["true", "false"], &[" true", "1"], "true or false"),
         (label::WAIT_FOR_VOLUMES, &["always"], &["always ", ""], "true, false or always"),
         (label::USERS_PORT, &["1", "65535"], &["0", "65536", " 80"], "a port number"),
@@ -52,6 +52,7 @@ fn values_are_checked_by_their_kind() {
         (label::RESCHEDULE_AFTER, &[" 1ns ", "4294967295d"], &["0s", "4294967296d"], "a duration, such as 30s or 5m"),
         (label::WATCH_IMAGE, &["10s"], &["9s", "10"], "a duration of at least 10s, such as 30s or 5m"),
         (label::NODE_GRACE_PERIOD, &["0", "1d"], &["25h", "-1s"], "a duration from 0s to 24h, such as 30s or 5m"),
+        (label::ALERT_DELAY, &["1s", "1h"], &["0", "2h"], "a duration from 1s to 1h, such as 30s or 5m"),
     ];
     for (key, valid, invalid, fix) in cases {
         let check = |value: &str| label::find(key).unwrap().check_value(&SortedMap::from([(key.into(), value.into())]));

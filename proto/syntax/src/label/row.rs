@@ -76,8 +76,8 @@ impl fmt::Display for Value {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Boolean => write!(out, "`true` or `false`"),
-            Self::Duration(range) if range.start().is_zero() => {
-                write!(out, "a duration from `0s` to `{}h`", range.end().as_secs() / 3600)
+            Self::Duration(range) if range.end().as_secs() <= 86_400 => {
+                write!(out, "a duration from `{}s` to `{}h`", range.start().as_secs(), range.end().as_secs() / 3600)
             }
             Self::Duration(range) if range.start().as_millis() == 0 => write!(out, "a duration"),
             Self::Duration(range) => write!(out, "a duration of at least `{:?}`", range.start()),
