@@ -221,7 +221,7 @@ pub struct NodeStatus {
     #[serde(default)]
     #[serde(rename = "shortage")]
     pub pressure: NodePressure,
-    /// What the node has announced. It is cleared when the node's heartbeats time out or it opens a new session.
+    /// What the node has announced. A shutdown becomes `Restart` when the heartbeats time out. A new session clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub departure: Option<Departure>,
 }

@@ -53,7 +53,7 @@ pub struct ProblemRecord {
     pub id: ProblemId,
     pub meta: Meta,
     pub problem: Problem,
-    /// An event ends when it begins.
+    /// An event is recorded with its end.
     pub end: Option<ProblemEnd>,
     /// What each channel has accepted. The messages that are due follow from the difference, so there is no queue.
     pub announced: SortedMap<AlertChannelId, Announced>,

@@ -8,8 +8,8 @@ use shoal_manager_core::store::{Command, StoreSnapshot};
 use shoal_proto::grpc::{self, control_response::Outcome, manager_frame, worker_frame};
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, AttachmentSpec, ControlError, ControlReply, ControlRequest, DataJobReports,
-    ImagePlan, ImageReport, LoadReport, LogRequest, MoveReports, NodeDescription, ReleasedVolumes, TaskReport,
-    Verification, VolumeReport,
+    HealthReport, ImagePlan, ImageReport, LoadReport, LogRequest, MoveReports, NodeDescription, ReleasedVolumes,
+    TaskReport, Verification, VolumeReport,
 };
 
 use crate::manager::command;
@@ -47,6 +47,7 @@ fn samples() {
     MessagePack.check_samples::<DataJobReports>("session-data-job-reports");
     MessagePack.check_samples::<VolumeReport>("session-volume-report");
     MessagePack.check_samples::<LoadReport>("session-load-report");
+    MessagePack.check_samples::<HealthReport>("session-health-report");
 }
 
 #[test]
