@@ -40,7 +40,7 @@ pub struct Cluster {
     /// Signs the certificates of users and of the port that serves them, and never that of a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_ca: Option<Box<super::Issued>>,
-    /// When a swarm that makes backups or has channels was last restored from one. The original may still run, with the same ID.
+    /// When a swarm that makes backups or has channels was last restored. The original may still run, with the same ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<super::Timestamp>,
 }
