@@ -1,6 +1,6 @@
 //! Feeds the controller of problems with health reports and the analysis of node losses, and performs its steps.
 
-use shoal_proto::model::{HealthReport, NodeId, NodeState};
+use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState};
 
 use super::{LeaderState, LeadershipLost, sanitize};
 use crate::dry_run::{Budget, FailureAnalysis};
@@ -47,7 +47,7 @@ impl LeaderState {
         let tables = self.pending_state.tables();
         let is_due = self.problems.survival_at.take_if(|at| self.now >= *at).is_some();
         // A lost node has its own problem, and its return or removal asks for another analysis.
-        if !is_due || tables.nodes().any(|node| node.status.state != NodeState::Ready) {
+        if !is_due || tables.nodes().any(|node| is_missed(node)) {
             return;
         }
         if tables.nodes().nth(1).is_none() || tables.task_count() > SURVIVAL_TASKS_MAX {
@@ -56,4 +56,9 @@ impl LeaderState {
         let analysis = FailureAnalysis::new(self.sandbox(), "").ok();
         self.survival = analysis.map(|analysis| (analysis, self.now + DRY_RUN_TIMEOUT));
     }
+}
+
+/// A drained node may stay turned off.
+fn is_missed(node: &Node) -> bool {
+    node.status.state != NodeState::Ready && node.spec.availability != Availability::Drain
 }
