@@ -123,11 +123,13 @@ impl Availability<'_> {
         let updated_at = self.service.update_status.as_ref().map(|status| status.started_at).unwrap_or_default();
         let reported = reports.iter().filter_map(|report| target.kills(report)).filter(|(at, _)| *at >= updated_at);
         let Some((at, limit)) = stored.chain(reported).max() else { return false };
-        if !(is_recent(check, at) || self.is_looping(check) && self.slots.last_failed().is_some_and(is_killed)) {
+        let keeps_dying = self.is_looping(check) && self.slots.last_failed().is_some_and(is_killed);
+        let stays_dead = !self.service.spec.mode.is_job() && self.slots.blocked.iter().any(|(task, _)| is_killed(task));
+        if !(is_recent(check, at) || keeps_dying || stays_dead) {
             return false;
         }
         let finding = target.add_kills(check, at, limit);
-        if self.slots.slot_exits > 1 && !self.service.spec.mode.is_job() {
+        if stays_dead || self.slots.slot_exits > 1 && !self.service.spec.mode.is_job() {
             finding.problem.severity = self.loop_severity();
         }
         true

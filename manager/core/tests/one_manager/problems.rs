@@ -349,6 +349,18 @@ fn a_lack_of_memory_names_the_release_before_it() {
 }
 
 #[test]
+fn a_service_that_is_not_restarted_stays_out_of_memory() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.alert-delay", "1s").unwrap();
+    let mut spec = service("leak:2", 1);
+    spec.task.restart.condition = RestartCondition::None;
+    swarm.create(spec);
+    swarm.wait(200);
+    assert_eq!(swarm.recorded(), [(Rule::OutOfMemory, true)]);
+    assert_eq!(swarm.records(false)[0].problem.severity, Severity::Critical);
+}
+
+#[test]
 fn planned_work_records_only_its_releases() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "1s").unwrap();
