@@ -3,21 +3,32 @@
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::spec::ContainerId;
 use crate::state::Event;
 use crate::wire::{StoredFd, StoredFdKind};
 
+/// `None` marks a stdin that has been closed for the rest of the container's run.
+type Held = HashMap<(ContainerId, StoredFdKind), Option<OwnedFd>>;
+
 /// Stored descriptors by container. The lock is never held while waiting.
 #[derive(Debug, Default)]
 pub(super) struct FdStore {
-    held: Mutex<HashMap<(ContainerId, StoredFdKind), OwnedFd>>,
+    held: Mutex<Held>,
 }
 
 impl FdStore {
+    fn lock(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn insert(&self, stored: StoredFd, descriptor: OwnedFd) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).insert((stored.id, stored.what), descriptor);
+        let key = (stored.id, stored.what);
+        let mut held = self.lock();
+        if !matches!(held.get(&key), Some(None)) {
+            held.insert(key, Some(descriptor));
+        }
     }
 
     /// Releases a container's descriptors when it exits.
@@ -29,15 +40,47 @@ impl FdStore {
     }
 
     pub(super) fn release(&self, id: &ContainerId, what: StoredFdKind) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).remove(&(id.clone(), what));
+        self.lock().remove(&(id.clone(), what));
+    }
+
+    /// Closes the duplicate of a container's stdin, also if it has yet to arrive: it comes on the connection for events.
+    pub(super) fn close_stdin(&self, id: &ContainerId) {
+        self.lock().insert((id.clone(), StoredFdKind::Stdin), None);
     }
 
     /// Returns duplicates of the terminal masters, for a new keeper.
     pub(super) fn terminals(&self) -> Vec<(ContainerId, OwnedFd)> {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        held.iter()
+        self.lock()
+            .iter()
             .filter(|((_, what), _)| *what == StoredFdKind::Terminal)
-            .filter_map(|((id, _), descriptor)| Some((id.clone(), descriptor.try_clone().ok()?)))
+            .filter_map(|((id, _), descriptor)| Some((id.clone(), descriptor.as_ref()?.try_clone().ok()?)))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{ErrorKind, Read};
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn a_closed_stdin_ends_even_if_its_duplicate_arrives_late() {
+        for is_late in [false, true] {
+            let store = FdStore::default();
+            let id = ContainerId::for_plugin("cat").unwrap();
+            let (mut reader, writer) = UnixStream::pair().unwrap();
+            reader.set_nonblocking(true).unwrap();
+            if is_late {
+                store.close_stdin(&id);
+            }
+            store.insert(StoredFd { id: id.clone(), what: StoredFdKind::Stdin }, writer.into());
+            if !is_late {
+                assert_eq!(reader.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+                store.close_stdin(&id);
+            }
+            assert_eq!(reader.read(&mut [0]).unwrap(), 0);
+        }
     }
 }

@@ -199,7 +199,7 @@ impl Keeper {
     /// # Errors
     /// Fails if the container does not exist.
     pub fn close_stdin(&self, id: &ContainerId) -> Result<(), KeeperError> {
-        self.shared.inbox.fd_store.release(id, StoredFdKind::Stdin);
+        self.shared.inbox.fd_store.close_stdin(id);
         self.call_expecting_done(&Request::CloseStdin { id: id.clone() })
     }
 
