@@ -95,7 +95,7 @@ pub enum AlertRequest {
         channel: AlertChannelId,
         message: String,
     },
-    /// A manager has had no leader until now, and has told these channels itself. The leader announces the end.
+    /// A manager has announced a lost quorum to these channels. The new leader records it and announces its end.
     RecordOutage {
         id: ProblemId,
         problem: Problem,

@@ -43,7 +43,7 @@ pub(crate) const SAMPLES_PER_TREND_POINT: u64 = 20;
 pub(crate) const TREND_POINTS: std::ops::RangeInclusive<usize> = 7..=72;
 /// A disk is filling if less than this share is free, and the trend uses that up within these hours.
 pub(crate) const FILLING_DISK: (f64, f64) = (0.25, 24.0);
-/// It has little space below this share and these bytes: twice what a full disk has.
+/// A disk is low on space below both this share and these bytes: twice the thresholds of a full disk.
 pub(crate) const LOW_DISK: (f64, f64) = (0.1, (20u64 << 30) as f64);
 /// A disk that has been reported must pass those thresholds by this factor.
 pub(crate) const DISK_MARGIN: f64 = 1.2;

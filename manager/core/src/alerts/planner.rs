@@ -156,7 +156,7 @@ impl Planner {
     fn follow_outage(&mut self, tables: &Tables, standing: &Standing, now: Timestamp, due: &mut Due) -> bool {
         let Standing::Leaderless(reachable) = standing else {
             self.leaderless_since = None;
-            // A message in flight may add a channel to those that were told.
+            // A message in flight may still add its channel to the notified ones.
             if let Some(outage) = &self.outage
                 && !self.channels.values().any(|pace| pace.is_sending && pace.failures == 0)
             {

@@ -42,7 +42,7 @@ pub(crate) const DELIVERY_REPORT_RETRY: Duration = Duration::from_secs(5);
 /// Healthchecks.io allows five requests a minute.
 pub(crate) const ALERT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a manager is without a leader before it says so. The minimum outlasts an election, whatever the label says.
+/// How long a manager waits before it announces a lost quorum. The minimum is longer than an election.
 pub(crate) const OUTAGE_DELAY: Duration = Duration::from_secs(60);
 pub(crate) const OUTAGE_DELAY_MIN: Duration = Duration::from_secs(5);
 

@@ -237,7 +237,7 @@ pub(super) fn record(
     Box::new(record)
 }
 
-/// Deletes the ended records that are too old or too many. Those that a channel has yet to hear of get twice the room.
+/// Deletes the ended records that are too old or too many. The limit is doubled for undelivered ones.
 pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
     let mut ended: Vec<_> = tables.problem_records().filter_map(|record| Some((record.end?.at, record))).collect();
     ended.indirect_sort_by(|left, right| right.0.cmp(&left.0));
