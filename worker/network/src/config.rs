@@ -32,8 +32,8 @@ pub struct NetworkConfig {
     pub keep_client_addresses: Option<bool>,
     /// Whether the nftables egress hook (Linux 5.16) is used if it exists. Tests clear this to emulate older kernels.
     pub use_egress_hook: bool,
-    /// How often the kernel state is compared with the desired state.
-    pub verify_period: Duration,
+    /// How often the kernel state is compared with the desired state. With `None`, that happens only on request.
+    pub verify_period: Option<Duration>,
     /// How long a published port must be free before it is reserved, in case another process that needs it is starting.
     pub port_grace_period: Duration,
     /// The number of pre-created namespaces. With zero, each is created on demand.
@@ -141,7 +141,7 @@ impl NetworkConfig {
             dns_sockets: DnsSockets::default(),
             keep_client_addresses: None,
             use_egress_hook: true,
-            verify_period: super::limits::VERIFY_PERIOD,
+            verify_period: Some(super::limits::VERIFY_PERIOD),
             port_grace_period: super::limits::PORT_GRACE_PERIOD,
             spare_namespaces: super::limits::SPARE_NAMESPACES,
             namespace_source: None,

@@ -45,7 +45,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::config::Tag;
 use super::executor::Executor;
 use super::firewall::ReplyHook;
-use super::limits::TUNNEL_FIREWALL_PROBE_INTERVAL;
+use super::limits::{TUNNEL_FIREWALL_PROBE_INTERVAL, VERIFY_PERIOD};
 use super::plan::{OverlayRecord, PeerTable};
 use super::ports::HeldPort;
 use super::state::EndpointRecord;
@@ -95,7 +95,8 @@ struct Actor {
 impl Actor {
     /// Runs jobs until every handle is dropped. Kernel objects are left in place.
     async fn run(mut self) {
-        let mut verify = interval(self.config.verify_period);
+        let mut verify = interval(self.config.verify_period.unwrap_or(VERIFY_PERIOD));
+        let is_periodic = self.config.verify_period.is_some();
         verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut firewall_probe = interval(TUNNEL_FIREWALL_PROBE_INTERVAL);
         firewall_probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -112,7 +113,7 @@ impl Actor {
                     }
                 }
                 _ = firewall_probe.tick() => self.probe_firewall(),
-                _ = verify.tick(), if open_scopes > 0 => {
+                _ = verify.tick(), if is_periodic && open_scopes > 0 => {
                     self.verify_periodically();
                     self.rotate_keys();
                 }

@@ -25,8 +25,7 @@ fn run(namespace: &Path, program: &str, arguments: &[&str]) -> String {
 
 /// Creates a mesh whose hosts verify their state only on request.
 async fn mesh(mesh_forwarding: Mechanism) -> Mesh {
-    let verify_period = Duration::from_secs(3600);
-    Mesh::with(|config| NetworkConfig { mesh_forwarding, verify_period, ..config }).await
+    Mesh::with(|config| NetworkConfig { mesh_forwarding, verify_period: None, ..config }).await
 }
 
 fn filter(host: &Host, rules: &str) {

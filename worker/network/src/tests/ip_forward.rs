@@ -38,7 +38,7 @@ fn add_veth(host: &Host, name: &str, other: &Host, other_name: &str) {
 }
 
 fn start(host: &Host, bridges: BridgeSettings) -> Networks {
-    let config = NetworkConfig { bridges, verify_period: Duration::from_secs(3600), ..host.config() };
+    let config = NetworkConfig { bridges, verify_period: None, ..host.config() };
     host.start_swarm(config)
 }
 

@@ -11,7 +11,7 @@ async fn a_host_process_keeps_a_published_port() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let grace = Duration::from_millis(300);
-    let config = NetworkConfig { verify_period: Duration::from_secs(3600), port_grace_period: grace, ..host.config() };
+    let config = NetworkConfig { verify_period: None, port_grace_period: grace, ..host.config() };
     let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");

@@ -14,7 +14,7 @@ use crate::{Mechanism, NetworkConfig, Networks};
 
 /// Turns counting on. The host verifies its state only on request.
 fn counting(mesh_forwarding: Mechanism, config: NetworkConfig) -> NetworkConfig {
-    NetworkConfig { mesh_forwarding, count_port_traffic: true, verify_period: Duration::from_secs(3600), ..config }
+    NetworkConfig { mesh_forwarding, count_port_traffic: true, verify_period: None, ..config }
 }
 
 /// Sends two datagrams of 3 bytes in a new flow, each of which gets a reply of 500 bytes. Returns that traffic, and the

@@ -283,7 +283,7 @@ async fn a_flushed_ruleset_is_repaired_periodically() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
     let mut config = host.config();
-    config.verify_period = Duration::from_millis(20);
+    config.verify_period = Some(Duration::from_millis(20));
     let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     let endpoint = networks.create_endpoint(task_request(101)).await.unwrap();

@@ -20,8 +20,7 @@ fn nft(namespace: &Path, arguments: &[&str]) -> String {
 async fn published_ports_and_peer_entries() {
     let fabric = Fabric::new(2);
     let (host, client) = (&fabric.hosts[0], &fabric.hosts[1]);
-    // Verify only on request.
-    let config = NetworkConfig { verify_period: Duration::from_secs(3600), ..host.config() };
+    let config = NetworkConfig { verify_period: None, ..host.config() };
     let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
@@ -52,7 +51,7 @@ async fn published_ports_and_peer_entries() {
 async fn links_addresses_neighbours_routes_and_settings() {
     let fabric = Fabric::new(2);
     let (host, other) = (&fabric.hosts[0], &fabric.hosts[1]);
-    let config = NetworkConfig { verify_period: Duration::from_secs(3600), ..host.config() };
+    let config = NetworkConfig { verify_period: None, ..host.config() };
     let networks = host.start_swarm(config);
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     networks.set_peers(ingress(), vec![other.peer(&[task_address(103)])]).await.unwrap();
@@ -135,7 +134,7 @@ async fn a_full_verification_does_not_cause_the_next_one() {
     let fabric = Fabric::new(1);
     let host = &fabric.hosts[0];
     let period = Duration::from_millis(200);
-    let networks = host.start_swarm(NetworkConfig { verify_period: period, ..host.config() });
+    let networks = host.start_swarm(NetworkConfig { verify_period: Some(period), ..host.config() });
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     for number in (101..).take(4 * crate::limits::ENDPOINTS_PER_SKIPPED_VERIFICATION) {
         networks.create_endpoint(task_request(number)).await.unwrap();

@@ -67,7 +67,7 @@ pub(super) fn request(container: &str, network: NetworkId, address: IpAddr) -> E
 }
 
 pub(super) fn start(host: &Host, vip_translation: Mechanism) -> Networks {
-    let config = NetworkConfig { vip_translation, ..host.config() };
+    let config = NetworkConfig { vip_translation, verify_period: None, ..host.config() };
     host.start_swarm(config)
 }
 
