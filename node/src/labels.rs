@@ -16,6 +16,7 @@ fn noun(object: Object) -> &'static str {
         Object::Swarm => "the swarm",
         Object::Volume => "a volume",
         Object::Network => "a network",
+        Object::Node => "a node",
         Object::OldVersion => "an earlier version of a secret or config",
     }
 }
@@ -27,7 +28,7 @@ fn advice(row: &Label) -> Option<String> {
         Object::Service => ", with --label or under deploy.labels in a stack file",
         Object::Container => ", with --container-label or under the service's labels in a stack file",
         Object::Swarm => ", with `shoal swarm update --label-add KEY=VALUE`",
-        Object::StandaloneContainer | Object::Volume | Object::Network | Object::OldVersion => "",
+        Object::StandaloneContainer | Object::Node | Object::Volume | Object::Network | Object::OldVersion => "",
     };
     Some(match row.set_by {
         SetBy::User => format!("set it on {}{how}", noun(object)),

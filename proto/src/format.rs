@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The newest format version that this build reads and writes. It reads every earlier version too.
-pub const FORMAT_VERSION: u32 = 14;
+pub const FORMAT_VERSION: u32 = 15;
 
 /// A format version that a node supports, or that some data requires of its readers.
 ///
@@ -46,6 +46,8 @@ impl FormatVersion {
     pub const V13: Self = Self(13);
     /// The first version with problems, notifications, the nodes' history and searches of logs.
     pub const V14: Self = Self(14);
+    /// The first version with floating addresses, nodes in maintenance, and a tunnel that outlives the daemon.
+    pub const V15: Self = Self(15);
     /// The version of this build.
     pub const CURRENT: Self = Self(FORMAT_VERSION);
 

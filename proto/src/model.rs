@@ -21,6 +21,7 @@ mod data_job;
 mod dry_run;
 mod endpoint_options;
 mod explanation;
+mod floating;
 mod generic_resource;
 mod given_parts;
 mod health_report;
@@ -87,6 +88,7 @@ pub use dry_run::{
 };
 pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl};
 pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
+pub use floating::FloatingRole;
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use health_report::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Workload};

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use shoal_collections::{SortedMap, SortedSet};
 
 use super::{
-    AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, IpamConfig, Listening, LocalNetwork,
-    MoveAssignment, MoveId, NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig, RecordedVolume, RouteDiff,
-    RouteTable, SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId, StandaloneAttachment, Task, TaskId,
-    TaskStatus, TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
+    AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, FloatingRole, IpamConfig, Listening,
+    LocalNetwork, MoveAssignment, MoveId, NetworkId, NetworkSpec, NodeId, PeerTable, PerHost, PortConfig,
+    RecordedVolume, RouteDiff, RouteTable, SecretOrConfigId, SecretOrConfigKind, SensitiveBytes, ServiceId,
+    StandaloneAttachment, Task, TaskId, TaskStatus, TemplateDriver, TunnelKey, VolumeAssignment, VolumeId,
 };
 
 /// Sequence number of the assignment sets within one session, starting at 1.
@@ -316,6 +316,9 @@ pub struct AssignmentDiff {
     /// Like moves, they are not saved.
     #[serde(skip_serializing_if = "SortedMap::is_empty")]
     pub data_jobs: SortedMap<DataJobId, Option<Arc<DataJobAssignment>>>,
+    /// They are not saved either: after a reboot, another node may hold the address.
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub floating: SortedMap<IpAddr, Option<FloatingRole>>,
     /// They contain private keys, so they are not part of [`AssignmentSet`] either.
     #[serde(skip_serializing_if = "SortedMap::is_empty")]
     pub routes: RouteDiff,
@@ -354,6 +357,7 @@ impl AssignmentDiff {
             && self.volumes.is_empty()
             && self.moves.is_empty()
             && self.data_jobs.is_empty()
+            && self.floating.is_empty()
             && self.routes.is_empty()
     }
 
@@ -375,6 +379,7 @@ impl AssignmentDiff {
             routes,
             moves,
             data_jobs,
+            floating,
             index,
             verify,
         } = next;
@@ -395,6 +400,7 @@ impl AssignmentDiff {
         self.volumes.extend(volumes);
         self.moves.extend(moves);
         self.data_jobs.extend(data_jobs);
+        self.floating.extend(floating);
         self.routes.extend(routes);
         self.verify = verify.or(self.verify);
     }
@@ -422,6 +428,7 @@ impl AssignmentSet {
             volumes: SortedMap::new(),
             moves: SortedMap::new(),
             data_jobs: SortedMap::new(),
+            floating: SortedMap::new(),
             routes: SortedMap::new(),
             index: 0,
             verify: None,

@@ -20,6 +20,9 @@ pub struct HealthReport {
     /// The percentage is of the scheduler's periods.
     pub throttled: Vec<(Workload, u8)>,
     pub failing_routes: Vec<FailingRoute>,
+    /// Why the node failed to take or announce a floating address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub floating_error: Option<String>,
 }
 
 /// The owner of a container.

@@ -82,7 +82,7 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         workloads.filter_map(|workload| if let Workload::Container(name) = workload { Some(name) } else { None });
     let paths = report.filling_disks.iter_mut().map(|disk| &mut disk.path);
     let routes = report.failing_routes.iter_mut().flat_map(|route| [&mut route.service, &mut route.url]);
-    for text in names.chain(paths).chain(routes).chain(&mut report.proxy_error) {
+    for text in names.chain(paths).chain(routes).chain(&mut report.proxy_error).chain(&mut report.floating_error) {
         text.truncate(text.floor_char_boundary(STATUS_TEXT_BYTES));
     }
     report

@@ -215,7 +215,7 @@ fn for_protection(object: &Protection) -> FormatVersion {
 pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVersion) {
     let AssignmentDiff {
         tasks, base: _, result: _, networks: _, peers: _, services: _, discovery: _, drained: _, attachments: _, secrets_and_configs: _,
-        volumes: _, local_volumes: _, moves: _, data_jobs: _, routes: _, index: _, verify: _,
+        volumes: _, local_volumes: _, moves: _, data_jobs: _, floating: _, routes: _, index: _, verify: _,
     } = diff;
     tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|it| for_task(&it.task.spec) <= supported));
 }

@@ -32,6 +32,7 @@ pub enum Object {
     Container,
     StandaloneContainer,
     Swarm,
+    Node,
     /// A volume that a service mounts.
     Volume,
     Network,

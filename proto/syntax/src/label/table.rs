@@ -196,6 +196,12 @@ table! {
     PROXY_TRUSTED = "shoal.proxy.trusted", [Swarm], User, Refused, 8/1, List("addresses and subnets");
     /// They state it with the PROXY protocol.
     PROXY_PROTOCOL = "shoal.proxy.protocol", [Swarm], User, Refused, 8/1, Boolean;
+    /// The addresses that follow the serving nodes.
+    FLOATING_ADDRESSES = "shoal.floating.addresses", [Swarm], User, Refused, 15/1, List("IP addresses");
+    /// Runs on the leader whenever a holder or the set of serving nodes changes.
+    FLOATING_COMMAND = "shoal.floating.command", [Swarm], User, Refused, 15/1, COMMAND;
+    /// Encrypts new overlay networks, unless they say otherwise.
+    ENCRYPT_NETWORKS = "shoal.encrypt-networks", [Swarm], User, Refused, 15/1, Boolean;
 }
 "Labels that Shoal sets" OWN_LABELS {
     // The leader replaces the value that a deployer sends.
@@ -214,10 +220,14 @@ table! {
     HOME_PREFER = "shoal.home.prefer", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
     /// On a task's container: the tasks whose namespaces it has joined.
     JOINED_TASKS = "shoal.joined-tasks", [Container], Shoal, Refused, 1/1, List("`SERVICE=TASK`");
+    /// On a node that is about to reboot. Its tasks without local data move away, and the others wait for it.
+    MAINTENANCE = "shoal.maintenance", [Node], Shoal, Refused, 15/1, Boolean;
     /// On the job of a `pre_start` step or of `service run`. You cannot set it.
     ONE_OFF_OF = "shoal.one-off-of", [Service], Shoal, Allowed, 1/1, Text("a service's name");
     /// On a service, so that a change of its `pre_start` steps runs them again.
     PRE_START = "shoal.pre-start", [Service], Shoal, Allowed, 1/1, Text("a digest");
+    /// On a node that `node reboot` has yet to finish.
+    REBOOT_FROM = "shoal.reboot-from", [Node], Shoal, Refused, 1/1, Text("its boot ID before the reboot");
     /// On an earlier version of a rotated secret or config. You cannot set or change it.
     VERSION_OF = "shoal.version-of", [OldVersion], Shoal, Refused, 1/1, Text("its former name");
 }
