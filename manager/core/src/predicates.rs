@@ -7,6 +7,7 @@ use shoal_proto::model::{
     Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, RestartCondition, Service,
     ServiceMode, ServiceSpec, Task, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, Version, VolumeStorage,
 };
+use shoal_syntax::label::MAINTENANCE;
 
 use crate::constraint::satisfies_all;
 use crate::labels::network_options::is_encrypted;
@@ -151,10 +152,17 @@ pub(crate) fn would_be_eligible(service: &Service, node: &Node) -> bool {
     node.spec.availability != Availability::Drain && satisfies_all(&service.spec.task.placement.constraints, node)
 }
 
-/// Returns whether the node is active, and neither down nor disconnected.
+/// Returns whether the node is about to reboot, or is rebooting. It gets no new tasks, its tasks without local data
+/// migrate, and the others wait for it.
+pub(crate) fn is_in_maintenance(node: &Node) -> bool {
+    node.spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true")
+}
+
+/// Returns whether the node is active, and neither down, disconnected nor in maintenance.
 pub(crate) fn accepts_tasks(node: &Node) -> bool {
     node.spec.availability == Availability::Active
         && !matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+        && !is_in_maintenance(node)
 }
 
 /// Compares two specs, by pointer first.
