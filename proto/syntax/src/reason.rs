@@ -8,6 +8,9 @@ use std::fmt;
 use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Serialize};
 
+/// Begins the status message of a node in maintenance once its host can go down. Like a reason's name, it never changes.
+pub const READY_TO_REBOOT: &str = "ready to reboot";
+
 /// Why the managers hold a task back, or have stopped it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
