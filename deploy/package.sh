@@ -1,53 +1,127 @@
 #!/usr/bin/env bash
-# Builds target/debian/shoal_VERSION_ARCH.deb, and target/debian/shoal_VERSION_ARCH.tar.gz for other distributions.
-# Usage: deploy/package.sh [DIRECTORY]
-# With a directory, packages the three programs in it instead of building them. Needs dpkg-dev, but not root.
+# Builds the release files in target/dist: shoal_VERSION_ARCH.deb, .rpm and .tar.gz for amd64 and arm64, install-shoal.sh
+# and SHA256SUMS. If SHOAL_DOWNLOAD_URL is set, it becomes the place that install-shoal.sh downloads from.
+# Usage: deploy/package.sh [--profile CARGO_PROFILE | DIRECTORY...]
+# With directories, one for each architecture, packages the three programs in them instead of building them. Those of
+# this machine's architecture write the man pages and completions. Needs dpkg-deb and rpmbuild, but not root.
 set -euo pipefail
-programs=${1:+$(realpath "$1")}
-cd "$(dirname "$0")/.."
 umask 022
 
-command -v dpkg-shlibdeps >/dev/null || {
-    echo "dpkg-shlibdeps is missing; install the package dpkg-dev" >&2
+fail() {
+    echo "package.sh: $*" >&2
     exit 1
 }
-tools=$PWD/target/cargo-deb-3.8.0
-[ -x "$tools/bin/cargo-deb" ] || cargo install --locked --debug --root "$tools" cargo-deb@3.8.0
-if [ -z "$programs" ]; then
-    cargo build --release --locked
-    programs=target/release
+profile=release
+directories=()
+if [ "${1:-}" = --profile ] && [ $# = 2 ]; then
+    profile=$2
+else
+    for directory; do
+        [ -f "$directory/shoald" ] || fail "'$directory' has no shoald; usage: package.sh [--profile CARGO_PROFILE | DIRECTORY...]"
+        directories+=("$(realpath "$directory")")
+    done
+fi
+cd "$(dirname "$0")/.."
+for pair in dpkg-deb:dpkg rpmbuild:rpm readelf:binutils; do
+    command -v "${pair%:*}" >/dev/null || fail "${pair%:*} is missing; install the package ${pair#*:}"
+done
+url=${SHOAL_DOWNLOAD_URL:-}
+[[ $url =~ ^(https?://[A-Za-z0-9._~:/%+-]+)?$ ]] || fail "SHOAL_DOWNLOAD_URL is '$url'; set it to the URL of a directory, without a query"
+
+# Programs that are already built are usually large ones for a test.
+compression=1
+if [ ${#directories[@]} = 0 ]; then
+    compression=9
+    for target in {x86_64,aarch64}-unknown-linux-gnu; do
+        # RHEL 9 has the oldest glibc of the distributions whose kernel is new enough.
+        CARGO_PROFILE_RELEASE_STRIP=symbols deploy/cross.sh build "$target.2.34" --profile "$profile"
+        directories+=("${CARGO_TARGET_DIR:-target}/$target/${profile/#%dev/debug}")
+    done
 fi
 
-# The files that both formats install, relative to their prefix.
-stage=target/package
-root=$stage/root
-rm -rf $stage
-mkdir -p $root/share/{doc/shoal,man/man{1,8},bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
-install -D --strip -t $root/bin "$programs"/{shoald,shoal,shoal-runtime}
-install -D -m 644 -t $root/lib/systemd/system deploy/package/systemd/*
-$root/bin/shoal man $root/share/man/man1
-$root/bin/shoald man $root/share/man/man8
-install -m 644 deploy/package/shoal-runtime.8 $root/share/man/man8
-gzip -9n $root/share/man/man?/*
-$root/bin/shoal completion bash >$root/share/bash-completion/completions/shoal
-$root/bin/shoal completion zsh >$root/share/zsh/vendor-completions/_shoal
-$root/bin/shoal completion fish >$root/share/fish/vendor_completions.d/shoal.fish
+declare -A programs
+for directory in "${directories[@]}"; do
+    case $(LC_ALL=C readelf --file-header "$directory/shoald") in
+    *X86-64*) machine=x86_64 ;;
+    *AArch64*) machine=aarch64 ;;
+    *) fail "$directory/shoald is neither for x86-64 nor for ARM64" ;;
+    esac
+    [ -z "${programs[$machine]:-}" ] || fail "two directories have programs for $machine; name only one"
+    programs[$machine]=$directory
+done
+native=${programs[$(uname -m)]:-}
+[ -n "$native" ] || fail "the man pages need programs that run here; add a directory with programs for $(uname -m)"
 
 version=$(cargo pkgid --package shoald | sed 's/.*[@#]//')
-name=shoal_${version}_$(dpkg --print-architecture)
-maintainer=$(sed -n 's/^maintainer = "\(.*\)"/\1/p' node/Cargo.toml)
-# Debian requires a changelog.
-printf 'shoal (%s) stable; urgency=medium\n\n  * Release %s.\n\n -- %s  %s\n' \
-    "$version" "$version" "$maintainer" "$(date -R)" | gzip -9n >$root/share/doc/shoal/changelog.gz
-mkdir -p target/debian
-"$tools/bin/cargo-deb" deb --package shoald --no-build --no-strip --deb-revision '' \
-    --compress-type gz --compress-system --output "target/debian/$name.deb"
+stage=$PWD/target/package
+dist=$stage/dist
+rm -rf "$stage"
 
-tarball=$stage/$name
-cp -r $root "$tarball"
-cp LICENSE deploy/package/{daemon.json,install.sh} "$tarball"
-rm -r "$tarball"/share/doc
-mv "$tarball"/share/zsh/{vendor-completions,site-functions}
-sed -i 's|/usr/bin/shoal|/usr/local/bin/shoal|g' "$tarball"/lib/systemd/system/*
-tar --owner=0 --group=0 -C $stage -czf "target/debian/$name.tar.gz" "$name"
-echo "target/debian/$name.tar.gz"
+# The files that all formats install, relative to their prefix.
+common=$stage/common
+mkdir -p "$dist" "$common"/share/{man/man{1,8},bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+install -D -m 644 -t "$common/lib/systemd/system" deploy/package/systemd/*
+"$native/shoal" man "$common/share/man/man1"
+"$native/shoald" man "$common/share/man/man8"
+install -m 644 deploy/package/shoal-runtime.8 "$common/share/man/man8"
+gzip -9n "$common"/share/man/man?/*
+"$native/shoal" completion bash >"$common/share/bash-completion/completions/shoal"
+"$native/shoal" completion zsh >"$common/share/zsh/site-functions/_shoal"
+"$native/shoal" completion fish >"$common/share/fish/vendor_completions.d/shoal.fish"
+
+build_deb() {
+    local root=$stage/deb-$arch glibc size maintainer
+    install -D -t "$root/DEBIAN" deploy/package/debian/{postinst,prerm,postrm}
+    cp -rl "$files" "$root/usr"
+    mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
+    install -D -m 644 -t "$root/etc/shoal" deploy/package/daemon.json
+    install -D -m 644 -t "$root/usr/share/doc/shoal" deploy/package/debian/copyright
+    install -D -m 644 deploy/package/debian/lintian-overrides "$root/usr/share/lintian/overrides/shoal"
+    echo /etc/shoal/daemon.json >"$root/DEBIAN/conffiles"
+    glibc=$(readelf --version-info "$files"/bin/* | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
+    size=$(du -sk "$root" | cut -f1)
+    sed "s/@VERSION@/$version/; s/@ARCH@/$arch/; s/@GLIBC@/$glibc/; s/@SIZE@/$size/" deploy/package/debian/control >"$root/DEBIAN/control"
+    # Debian requires a changelog.
+    maintainer=$(sed -n 's/^Maintainer: //p' "$root/DEBIAN/control")
+    printf 'shoal (%s) stable; urgency=medium\n\n  * Release %s.\n\n -- %s  %s\n' \
+        "$version" "$version" "$maintainer" "$(date -R)" | gzip -9n >"$root/usr/share/doc/shoal/changelog.gz"
+    dpkg-deb --root-owner-group -Zgzip -z$compression --build "$root" "$dist/$name.deb" >/dev/null
+}
+
+build_rpm() {
+    # dnf installs only a higher version or release, and two builds can have the same version.
+    rpmbuild -bb --quiet --target "$machine-linux" deploy/package/shoal.spec \
+        --define "shoal_version $version" --define "shoal_release $(date -u +%Y%m%d%H%M%S)" \
+        --define "shoal_files $files" --define "_sourcedir $PWD" --define "_topdir $stage/rpm" \
+        --define "_rpmdir $dist" --define "_rpmfilename $name.rpm" --define "_binary_payload w$compression.gzdio" >/dev/null
+}
+
+build_tarball() {
+    cp LICENSE deploy/package/{daemon.json,install.sh} "$files"
+    sed -i 's|/usr/bin/shoal|/usr/local/bin/shoal|g' "$files"/lib/systemd/system/*
+    tar --owner=0 --group=0 -C "$stage" -c "$name" | gzip -n$compression >"$dist/$name.tar.gz"
+}
+
+for machine in "${!programs[@]}"; do
+    if [ "$machine" = x86_64 ]; then arch=amd64; else arch=arm64; fi
+    name=shoal_${version}_$arch
+    files=$stage/$name
+    cp -r "$common" "$files"
+    install -D -t "$files/bin" "${programs[$machine]}"/{shoald,shoal,shoal-runtime}
+    # strip knows only this machine's architecture. Cargo has stripped a release build.
+    [ "$machine" != "$(uname -m)" ] || strip "$files"/bin/*
+    build_deb
+    build_rpm
+    # This comes last, because it changes the files.
+    build_tarball
+done
+
+sed "s|^default_url=\$|default_url='$url'|" deploy/package/install-shoal.sh >"$dist/install-shoal.sh"
+chmod +x "$dist/install-shoal.sh"
+(cd "$dist" && sha256sum install-shoal.sh shoal_* >SHA256SUMS)
+rm -rf target/dist target/debian
+mv "$dist" target/dist
+rm -r "$stage"
+# Earlier releases wrote their packages there.
+ln -s dist target/debian
+printf '%s\n' target/dist/*

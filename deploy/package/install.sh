@@ -17,7 +17,7 @@ fail() {
 
 case "$*" in
 "")
-    bin/shoald --version >/dev/null || fail "these programs do not run on this host; build them on this distribution"
+    bin/shoald --version >/dev/null || fail "these programs do not run on this host; they need its architecture, and glibc 2.34 or later"
     is_upgrade=false
     [ ! -e $prefix/bin/shoald ] || is_upgrade=true
     getent group docker >/dev/null || groupadd --system docker

@@ -7,15 +7,14 @@ cd "$(dirname "$0")/../.."
 here=tests/packaged-host
 
 tests/scripts/install-packages.sh
-packages=(dpkg-dev e2fsprogs lintian mmdebstrap qemu-system-x86)
+packages=(e2fsprogs lintian mmdebstrap qemu-system-x86 rpm)
 if ! dpkg-query -s "${packages[@]}" >/dev/null 2>&1; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
 fi
 
-rm -rf target/debian
 deploy/package.sh ${programs:+"$programs"}
-lintian --allow-root --fail-on error target/debian/shoal_*.deb
+lintian --allow-root --fail-on error target/dist/shoal_*_amd64.deb
 
 base=target/packaged-host.tar
 if [ ! -f $base ]; then
@@ -33,8 +32,8 @@ tar -C "$root" -xf $base
 # The client alone, without dockerd.
 cp "$(command -v docker)" "$root/usr/local/bin"
 cp $here/{guest.sh,stack.yml} tests/scripts/v2-host/oci.sh "$root/test"
-cp target/debian/shoal_*.deb "$root/test/shoal.deb"
-cp target/debian/shoal_*.tar.gz "$root/test/shoal.tar.gz"
+cp target/dist/shoal_*_amd64.deb "$root/test/shoal.deb"
+cp target/dist/shoal_*_amd64.tar.gz "$root/test/shoal.tar.gz"
 tests/scripts/v2-host/archive.sh "$root/test/image.tar"
 
 # The next release: a higher version, and programs that differ by a trailing byte.

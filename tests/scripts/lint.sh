@@ -19,7 +19,7 @@ npm --prefix ctl/ui run --silent typecheck
 # Add new shell and C files here; the older ones predate these checks.
 shellcheck deploy/sandbox.sh tests/{release,run,upgrade}.sh \
     tests/scripts/{build-commit,build-settings,clippy,install-packages,install-tools,lint,quick-filter}.sh \
-    deploy/package.sh deploy/package/{install.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
+    deploy/{cross,package}.sh deploy/package/{install.sh,install-shoal.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
     tests/scripts/v2-host/{engine,metrics,oci}.sh tests/conformance/*.sh tests/conformance/scenarios/*.sh \
     deploy/demo/keep.sh deploy/demo/keep/*.sh tests/{applications,bench}/*.sh ctl/ui/vendor.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
