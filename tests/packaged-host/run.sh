@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 here=tests/packaged-host
 
 tests/scripts/install-packages.sh
-packages=(e2fsprogs lintian mmdebstrap qemu-system-x86 rpm)
+packages=(e2fsprogs lintian qemu-system-x86 rpm)
 if ! dpkg-query -s "${packages[@]}" >/dev/null 2>&1; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
@@ -16,19 +16,13 @@ fi
 deploy/package.sh ${programs:+"$programs"}
 lintian --allow-root --fail-on error target/dist/shoal_*_amd64.deb
 
-base=target/packaged-host.tar
-if [ ! -f $base ]; then
-    mmdebstrap --variant=minbase --format=tar \
-        --include=linux-image-cloud-amd64,systemd-sysv,udev,dbus,apparmor,iproute2,nftables,curl,tcpdump,procps \
-        bookworm $base.new
-    mv $base.new $base
-fi
+base=$(tests/scripts/debian-root.sh)
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root
-mkdir -p "$root/test"
-tar -C "$root" -xf $base
+cp -a "$base" "$root"
+mkdir "$root/test"
 # The client alone, without dockerd.
 cp "$(command -v docker)" "$root/usr/local/bin"
 cp $here/{guest.sh,stack.yml} tests/scripts/v2-host/oci.sh "$root/test"

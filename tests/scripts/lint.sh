@@ -22,6 +22,7 @@ shellcheck deploy/sandbox.sh tests/{release,run,upgrade}.sh \
     deploy/{cross,package}.sh deploy/package/{install.sh,install-shoal.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
     tests/scripts/v2-host/{engine,metrics,oci}.sh tests/conformance/*.sh tests/conformance/scenarios/*.sh \
     deploy/demo/keep.sh deploy/demo/keep/*.sh tests/{applications,bench}/*.sh ctl/ui/vendor.sh
+shellcheck tests/hosts/{*.sh,init,systemctl} tests/scripts/debian-root.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
     tests/cluster/src/flaky.c deploy/demo/keep/api.c
 

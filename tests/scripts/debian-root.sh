@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Builds the root file system of a Debian 12 server for tests/packaged-host and tests/hosts, and prints its directory.
+# As root. It is kept in SHOAL_DEBIAN_ROOT or target/debian-root; delete it after a change of this script.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+root=${SHOAL_DEBIAN_ROOT:-$PWD/target/debian-root}
+
+if [ ! -d "$root" ]; then
+    if ! command -v mmdebstrap >/dev/null; then
+        apt-get update -qq >&2
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mmdebstrap >/dev/null
+    fi
+    packages=linux-image-cloud-amd64,systemd-sysv,udev,dbus,apparmor,iproute2,nftables,curl,tcpdump,procps
+    packages+=,openssh-server,sudo,keepalived
+    # The containers of the web application example mount these instead of pulling images.
+    packages+=,postgresql-15,redis-tools,python3-psycopg2,python3-redis
+    mkdir -p "$(dirname "$root")"
+    rm -rf --one-file-system "$root.new"
+    # shellcheck disable=SC2016 # mmdebstrap passes the directory.
+    mmdebstrap --quiet --variant=minbase --format=directory --include=$packages \
+        --customize-hook='chroot "$1" systemctl --quiet disable postgresql keepalived' \
+        --customize-hook='chroot "$1" useradd --create-home --shell /bin/bash admin' \
+        --customize-hook='echo admin:sesame | chroot "$1" chpasswd' \
+        bookworm "$root.new" >&2
+    mv "$root.new" "$root"
+fi
+echo "$root"
