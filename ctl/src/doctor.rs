@@ -34,9 +34,9 @@ pub(crate) async fn doctor(args: FormatArgs, endpoint: Endpoint) -> Result<u8, E
     Ok(if has_errors { EXIT_FAILED } else { EXIT_SUCCESS })
 }
 
-/// Returns `None` if the endpoint is a Unix socket on which no daemon answers.
+/// Returns `None` if this host could run a daemon, but none answers on the endpoint's Unix socket.
 async fn connect(endpoint: Endpoint) -> Result<Option<Client>, Error> {
-    if !endpoint.is_unix_socket() {
+    if !endpoint.is_unix_socket() || !cfg!(target_os = "linux") {
         return Client::connect(endpoint).await.map(Some);
     }
     match tokio::time::timeout(DOCTOR_PING_TIMEOUT, Client::connect(endpoint)).await {
@@ -47,7 +47,7 @@ async fn connect(endpoint: Endpoint) -> Result<Option<Client>, Error> {
 }
 
 fn check_without_daemon() -> Result<Value, Error> {
-    let program = shoald::program();
+    let program = shoald::program()?;
     let failed = |reason| Error::Doctor { program: program.clone(), reason };
     let output = Command::new(&program).arg("doctor").output().map_err(|error| failed(reason(&error)))?;
     // The exit status does not tell a failed check from a failure to check.

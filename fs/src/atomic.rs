@@ -8,8 +8,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::directory::sync_parent;
-
 /// Whether a write must survive a power failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
@@ -85,6 +83,24 @@ pub fn write_atomic(
     let mut file = AtomicFile::create(temporary, target, mode)?;
     file.write_all(bytes)?;
     file.commit(durability)
+}
+
+/// Makes the creation, removal and renaming of a directory's entries durable.
+///
+/// # Errors
+/// Fails if the directory cannot be opened or synced.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Makes the creation, removal or renaming of `path` durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    sync_directory(parent_of(path)?)
+}
+
+pub(crate) fn parent_of(path: &Path) -> io::Result<&Path> {
+    let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
 }
 
 #[cfg(test)]

@@ -1,33 +1,16 @@
-//! Syncing and crash-safe removal of directories, and the paths of open ones.
+//! Crash-safe removal of directories, and the paths of open ones.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 
+use crate::atomic::sync_parent;
 use crate::mount_table::check_unmounted;
 
 /// Returns a path to the file or directory behind a descriptor, wherever it is now. It is valid while that is open.
 pub fn descriptor_path(descriptor: impl AsFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_fd().as_raw_fd()))
-}
-
-/// Makes the creation, removal and renaming of a directory's entries durable.
-///
-/// # Errors
-/// Fails if the directory cannot be opened or synced.
-pub fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
-/// Makes the creation, removal or renaming of `path` durable.
-pub fn sync_parent(path: &Path) -> io::Result<()> {
-    sync_directory(parent_of(path)?)
-}
-
-pub(crate) fn parent_of(path: &Path) -> io::Result<&Path> {
-    let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    Ok(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })
 }
 
 /// Removes a directory tree so that a crash leaves either all of it or nothing under its name. Succeeds if the

@@ -2,20 +2,32 @@
 //! directory, removal of trees, disk usage, the mount table, detached overlay mounts and error formatting.
 //!
 //! This crate depends on no other Shoal crate. The cores and `shoal-proto` do no I/O and must not use it.
+//! The client also builds for macOS, where only atomic files and error formatting exist.
 
 mod atomic;
+#[cfg(target_os = "linux")]
 mod confined;
+#[cfg(target_os = "linux")]
 mod directory;
+#[cfg(target_os = "linux")]
 pub mod disk;
 mod error;
+#[cfg(target_os = "linux")]
 pub mod mount_table;
+#[cfg(target_os = "linux")]
 pub mod namespace;
+#[cfg(target_os = "linux")]
 pub mod overlay;
+#[cfg(target_os = "linux")]
 mod remove;
+#[cfg(target_os = "linux")]
 pub mod state_file;
 
-pub use atomic::{AtomicFile, Durability, write_atomic};
-pub use confined::Confinement;
-pub use directory::{descriptor_path, finish_removal, remove_directory, rename_aside, sync_directory, sync_parent};
+pub use atomic::{AtomicFile, Durability, sync_directory, sync_parent, write_atomic};
 pub use error::chain;
-pub use remove::remove_tree;
+#[cfg(target_os = "linux")]
+pub use {
+    confined::Confinement,
+    directory::{descriptor_path, finish_removal, remove_directory, rename_aside},
+    remove::remove_tree,
+};

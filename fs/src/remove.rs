@@ -12,7 +12,8 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags, openat2, unlinkat};
 use rustix::io::Errno;
 
-use crate::directory::{descriptor_path, parent_of};
+use crate::atomic::parent_of;
+use crate::directory::descriptor_path;
 use crate::mount_table::mount_point_error;
 
 /// Removes a file, or a directory with everything in it. Follows no symbolic link, except in the path's parent.

@@ -136,8 +136,9 @@ impl<'a> Packer<'a> {
                 return self.0.append_link(&mut header, name, target);
             }
         }
-        header.set_device_major(rustix::fs::major(metadata.rdev()))?;
-        header.set_device_minor(rustix::fs::minor(metadata.rdev()))?;
+        let device = metadata.rdev() as rustix::fs::Dev;
+        header.set_device_major(rustix::fs::major(device))?;
+        header.set_device_minor(rustix::fs::minor(device))?;
         self.0.append_data(&mut header, name, io::empty())
     }
 }

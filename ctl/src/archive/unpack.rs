@@ -12,9 +12,7 @@ use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, OFlags, Uid, chownat, linkat, mkdirat, mknodat, openat, symlinkat, unlinkat,
-};
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, linkat, mkdirat, openat, symlinkat, unlinkat};
 use rustix::io::Errno;
 use tar::{Archive, Entry, EntryType, Header};
 
@@ -87,22 +85,17 @@ impl Extractor<'_> {
                 clear()?;
                 linkat(directory, original.file_name().unwrap_or_default(), &parent, name, AtFlags::empty())?;
             }
-            kind @ (EntryType::Symlink | EntryType::Fifo) => {
+            EntryType::Symlink => {
                 clear()?;
-                if kind == EntryType::Symlink {
-                    symlinkat(link, &parent, name)?;
-                } else {
-                    mknodat(&parent, name, FileType::Fifo, Mode::from_raw_mode(header.mode()? & 0o777), 0)?;
-                }
-                if let Some((uid, gid)) = self.owner(&header)? {
-                    chownat(
-                        &parent,
-                        name,
-                        Some(Uid::from_raw(uid)),
-                        Some(Gid::from_raw(gid)),
-                        AtFlags::SYMLINK_NOFOLLOW,
-                    )?;
-                }
+                symlinkat(link, &parent, name)?;
+                self.set_owner_at(&parent, name, &header)?;
+            }
+            #[cfg(target_os = "linux")]
+            EntryType::Fifo => {
+                clear()?;
+                let mode = Mode::from_raw_mode(header.mode()? & 0o777);
+                rustix::fs::mknodat(&parent, name, rustix::fs::FileType::Fifo, mode, 0)?;
+                self.set_owner_at(&parent, name, &header)?;
             }
             _ => note(&format!("WARNING: skipped {path:?}, which is a device or another special file")),
         }
@@ -128,6 +121,13 @@ impl Extractor<'_> {
         }
         file.set_permissions(Permissions::from_mode(header.mode()? & if self.keep_owners { 0o7777 } else { 0o1777 }))?;
         UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)).map_or(Ok(()), |time| file.set_modified(time))
+    }
+
+    fn set_owner_at(&self, parent: &File, name: &OsStr, header: &Header) -> io::Result<()> {
+        if let Some((uid, gid)) = self.owner(header)? {
+            chownat(parent, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+        Ok(())
     }
 
     /// Returns the user and group to set. To `chown`, the largest ID means "unchanged", so it is refused.

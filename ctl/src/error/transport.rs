@@ -26,7 +26,12 @@ impl AddressOrigin {
                     "the address comes from context {name:?}, selected by {selected_by}; `--context default` uses none"
                 )
             }
-            Self::Default => "start it, or select another daemon with --host or SHOAL_HOST".into(),
+            Self::Default if cfg!(target_os = "linux") => {
+                "start it, or select another daemon with --host or SHOAL_HOST".into()
+            }
+            Self::Default => {
+                "it runs only on Linux, so select a Linux host with --context, --host or SHOAL_HOST".into()
+            }
         }
     }
 }

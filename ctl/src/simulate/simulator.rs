@@ -11,7 +11,7 @@ use crate::shoald::program;
 
 /// Runs the simulator and returns its JSON result.
 pub(super) fn run(request: &SimulationRequest) -> Result<Value, Error> {
-    let program = program();
+    let program = program()?;
     let run_error = |source| Error::Simulator { program: program.clone(), source };
     let request = serde_json::to_vec(request).map_err(|source| Error::Encode { action: ACTION, source })?;
     let mut command = Command::new(&program);

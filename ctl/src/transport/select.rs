@@ -164,10 +164,16 @@ fn local_socket() -> &'static str {
 }
 
 /// Returns the name of the process that listens on a Unix socket. Sends no request.
+#[cfg(target_os = "linux")]
 fn server_name(socket: &str) -> Option<String> {
     let connection = std::os::unix::net::UnixStream::connect(socket).ok()?;
     let server = rustix::net::sockopt::socket_peercred(&connection).ok()?.pid;
     std::fs::read_to_string(format!("/proc/{}/comm", server.as_raw_nonzero())).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn server_name(_socket: &str) -> Option<String> {
+    None
 }
 
 impl TlsFlags {

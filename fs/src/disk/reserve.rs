@@ -16,7 +16,7 @@ use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{CWD, FallocateFlags, RenameFlags};
 
-use crate::directory::{sync_directory, sync_parent};
+use crate::atomic::{sync_directory, sync_parent};
 
 /// The size of a spare file, and so of the largest file that can be written. It holds the names of a thousand images.
 const FILE_BYTES: u64 = 256 << 10;
