@@ -32,6 +32,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::ca::fingerprint;
+use crate::floating_command::WantedRun;
 use crate::limits::{INPUT_BATCH_MAX, REMOVAL_CONFIRM_DELAY, SLOW_ITERATION, TRANSFER_TIMEOUT};
 use crate::plugins::Plugins;
 use crate::priority;
@@ -52,6 +53,7 @@ pub(crate) struct Driver {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) peers: Peers,
     pub(crate) plugins: Plugins,
+    pub(crate) floating_command: watch::Sender<WantedRun>,
     pub(crate) inbox: Inbox,
     pub(crate) events: mpsc::Receiver<PeerEvent>,
     pub(crate) view: watch::Sender<View>,
@@ -343,9 +345,15 @@ impl Driver {
             Output::Renewed { node, session, number } => self.notify(node, session, SessionEvent::Renewed(number)),
             Output::ImagePlan { node, session, plan } => self.notify(node, session, SessionEvent::ImagePlan(plan)),
             Output::AskDriver(request) => self.state.feedback.extend(self.plugins.submit(request)),
+            Output::RunFloatingCommand { started, command } => {
+                self.floating_command.send_replace(Some((started, command)));
+            }
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");
+                if leadership != Leadership::Leader {
+                    self.floating_command.send_replace(None);
+                }
                 self.state.removed_since = None;
                 self.view.send_modify(|view| {
                     view.leadership = leadership.clone();

@@ -56,5 +56,6 @@ pub use shoal_manager_core::{
     problems, rotation, route_backends, routes, version_skew, watch_interval,
 };
 
+mod floating_command;
 #[cfg(test)]
 mod formats;

@@ -305,3 +305,9 @@ pub(crate) const DISCORD_TEXT_BYTES: usize = 1990;
 
 /// It fits all items of a message.
 pub(crate) const MAIL_TEXT_BYTES: usize = 40_000;
+
+/// How long the floating command may run. A cloud's CLI waits for its action, and a hung run delays the next failover.
+pub const FLOATING_COMMAND_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// How much of that command's output is logged.
+pub const FLOATING_OUTPUT_BYTES: u64 = 8 << 10;

@@ -88,15 +88,17 @@ pub use dry_run::{
 };
 pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl};
 pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
-pub use floating::FloatingRole;
+pub use floating::{
+    FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingRole, FloatingStatus,
+};
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use health_report::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Workload};
 pub use home::{Home, HomeView};
 pub use id::{
-    AlertChannelId, AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, HomeId, Id, IdError, MoveId,
-    NetworkId, NodeId, ProblemId, ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId, ServiceId, SilenceId,
-    StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
+    AlertChannelId, AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, FloatingAddressId, HomeId, Id,
+    IdError, MoveId, NetworkId, NodeId, ProblemId, ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId,
+    ServiceId, SilenceId, StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,

@@ -110,6 +110,7 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::ProblemRecord(difference) => format!("problem {:?}", difference.after),
         Change::AlertChannel(difference) => format!("channel {:?}", difference.after),
         Change::Silence(difference) => format!("silence {:?}", difference.after),
+        Change::FloatingAddress(difference) => format!("floating address {:?}", difference.after),
         Change::User(difference) => format!("user {:?}", difference.after),
         Change::StackPolicy(difference) => format!("policy {:?}", difference.after),
         Change::Protection(difference) => format!("protection {:?}", difference.after),

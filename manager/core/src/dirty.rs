@@ -129,6 +129,7 @@ impl Dirty {
             | Change::ProblemRecord(_)
             | Change::AlertChannel(_)
             | Change::Silence(_)
+            | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::StackPolicy(_) => {}
             Change::Cluster(cluster) => {

@@ -76,6 +76,11 @@ impl Dispatcher {
         self.sessions.get(&node).is_some_and(|session| session.id == id)
     }
 
+    /// Returns whether the node has a session, and has applied its first assignments.
+    pub(crate) fn is_current(&self, node: NodeId) -> bool {
+        self.sessions.get(&node).is_some_and(|session| session.applied() > Revision(0))
+    }
+
     /// Closes a node's session.
     pub(crate) fn close(&mut self, node: NodeId, reason: CloseReason) -> Option<Output> {
         self.drains.closed(node);
@@ -145,17 +150,19 @@ impl Dispatcher {
     }
 
     /// Sets the nodes that get no new connections because their peers cannot reach them.
-    pub(crate) fn set_suspects(&mut self, suspects: SortedSet<NodeId>, tables: &Tables) {
+    /// Returns whether they have changed.
+    pub(crate) fn set_suspects(&mut self, suspects: SortedSet<NodeId>, tables: &Tables) -> bool {
         let changed: Vec<NodeId> = self.suspects.symmetric_difference(&suspects).copied().collect();
         self.suspects = suspects;
         self.is_urgent |= !changed.is_empty();
-        for node in changed {
-            for task in tables.node_tasks(node).filter(|task| is_backend(task)) {
+        for node in &changed {
+            for task in tables.node_tasks(*node).filter(|task| is_backend(task)) {
                 let networks = task.attachments.iter().map(|attachment| attachment.network);
                 self.discovery.stale.services.insert(task.service);
                 self.discovery.stale.names.extend(networks.map(|network| (network, task.service)));
             }
         }
+        !changed.is_empty()
     }
 
     /// Returns whether the node's peers cannot reach it.
@@ -195,6 +202,12 @@ impl Dispatcher {
             Change::Move(object) => {
                 for node in object.id(|it| [it.source, it.target]).into_iter().flatten() {
                     self.mark_stale(node, |stale| stale.moves = true);
+                }
+            }
+            Change::FloatingAddress(record) => {
+                let versions = record.before.iter().chain(&record.after);
+                for node in versions.flat_map(|record| [Some(record.holder), record.previous]).flatten() {
+                    self.mark_stale(node, |stale| stale.floating = true);
                 }
             }
             Change::Node(node) => return self.on_node_change(node, tables),

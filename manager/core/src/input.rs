@@ -185,6 +185,8 @@ pub enum Input {
         /// The data, or an error message with a suggested fix.
         answer: Result<SensitiveBytes, String>,
     },
+    /// The result of [`crate::Output::RunFloatingCommand`]. Users see the error, so it has none of the command's output.
+    FloatingCommandEnded { started: Timestamp, result: Result<(), String> },
     /// A worker's stream has ended.
     SessionClosed { node: NodeId, session: SessionId },
 }

@@ -7,6 +7,7 @@
 mod barrier;
 mod clock;
 mod dry_runs;
+mod floating;
 mod heartbeats;
 mod leases;
 mod membership;
@@ -97,6 +98,7 @@ pub(crate) struct LeaderState {
     releases_due: Timestamp,
     protection: crate::backups::controller::Controller,
     traffic: crate::traffic::controller::Controller,
+    floating: crate::floating::controller::Controller,
     problems: crate::problems::controller::Controller,
     problems_due: bool,
     /// The simulation of node losses that is in progress for the list of problems, and its deadline.
@@ -171,6 +173,7 @@ impl LeaderState {
             leases: Leases::new(now),
             read_index: ReadIndex::default(),
             traffic: crate::traffic::controller::Controller::new(&ahead, now),
+            floating: crate::floating::controller::Controller::new(node, now),
             problems: crate::problems::controller::Controller::new(&ahead, now),
             problems_due: false,
             survival: None,
@@ -270,6 +273,7 @@ impl LeaderState {
         self.dry_runs.are_due = true;
         self.sweep_due = true;
         self.problems_due = true;
+        self.floating.tick();
         self.read_index.tick();
     }
 

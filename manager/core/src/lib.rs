@@ -25,6 +25,7 @@ mod dispatch;
 mod distribution;
 pub mod dry_run;
 pub mod explain;
+mod floating;
 mod input;
 mod labels;
 mod leader;
@@ -57,7 +58,10 @@ pub use control::{removal_reply, removal_target_exists};
 pub use control_plane::ControlPlane;
 pub use dispatch::route_backends;
 pub use input::{Input, NewSwarm, RequestId, SessionId, SnapshotOutcome};
-pub use output::{Answer, CloseReason, DriverRequest, Leadership, LogEntry, Output, Persist, Snapshot, SnapshotRecord};
+pub use output::{
+    Answer, CloseReason, DriverRequest, FloatingCommand, Leadership, LogEntry, Output, Persist, Snapshot,
+    SnapshotRecord,
+};
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
 pub use store::{Change, ChangeSet, Difference, Member, ObjectKey};
 pub use versions::{check_request_version, needs_version_check, version_skew};

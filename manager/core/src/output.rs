@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::codec::CodecError;
 use shoal_proto::model::{
     AssignmentDiff, ClusterId, ControlError, ControlReply, ImagePlan, NodeId, Role, SecretOrConfig, SecretOrConfigId,
-    Service, Task,
+    Sensitive, Service, Task, Timestamp,
 };
 
 use crate::store::{ChangeSet, Member, StoreSnapshot};
@@ -66,6 +66,9 @@ pub enum Output {
     /// Call a secret driver in the background, then feed [`crate::Input::DriverAnswered`] back within a bounded time,
     /// whatever the result.
     AskDriver(DriverRequest),
+    /// Run the command in the background, then feed [`crate::Input::FloatingCommandEnded`] back within a bounded time.
+    /// Kill it if leadership ends or another run is requested.
+    RunFloatingCommand { started: Timestamp, command: FloatingCommand },
     /// The leader has changed.
     Leadership(Leadership),
     /// The managers or their addresses have changed. Lists all of them, including this one.
@@ -177,6 +180,13 @@ pub struct DriverRequest {
     pub task: Arc<Task>,
     /// The task's service, or `None` if it was removed.
     pub service: Option<Arc<Service>>,
+}
+
+/// The shell command that tells a cloud or a DNS provider about the holders and the serving nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FloatingCommand {
+    pub command: Sensitive,
+    pub environment: Vec<(&'static str, String)>,
 }
 
 /// The reason why a worker's stream is closed.

@@ -6,10 +6,10 @@ pub(crate) mod tasks;
 use std::fmt;
 
 use shoal_proto::model::{
-    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, Home, HomeId, Move, MoveId, NetworkAttachment,
-    NodeId, NodeState, ProblemId, ProblemRecord, Protection, ProtectionId, Publication, ReleaseFailure, RevisionId,
-    Service, ServiceId, TaskId, TaskReason, TaskState, Timestamp, UpdateStatus, Version, VolumeId, VolumeRecord,
-    VolumeRecordId,
+    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, FloatingAddress, FloatingAddressId, Home, HomeId,
+    Move, MoveId, NetworkAttachment, NodeId, NodeState, ProblemId, ProblemRecord, Protection, ProtectionId,
+    Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId, TaskReason, TaskState, Timestamp,
+    UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -192,6 +192,11 @@ pub enum Step {
     DeleteProblemRecord {
         id: ProblemId,
     },
+    /// Creates or replaces the record of a floating address.
+    SetFloatingAddress(Box<FloatingAddress>),
+    DeleteFloatingAddress {
+        id: FloatingAddressId,
+    },
     /// Marks the swarm's volume records as complete.
     EnableVolumeRecords,
     /// Marks the volumes that a node had from the start as recorded.
@@ -276,9 +281,7 @@ impl fmt::Display for Step {
             }
             Step::RollBack { service, status } => write!(out, "roll back {service}: {}", status.message),
             Step::Schedule { service, cron_state } => write_schedule(out, *service, cron_state),
-            Step::SetIngressAddress { node, address: Some(address) } => {
-                write!(out, "set-ingress-address {node} {address}")
-            }
+            Step::SetIngressAddress { node, address: Some(it) } => write!(out, "set-ingress-address {node} {it}"),
             Step::SetIngressAddress { node, address: None } => write!(out, "release-ingress-address {node}"),
             Step::AllocateAttachment { node, attachment, allocation } => match allocation {
                 AttachmentAllocation::Allocated(address) => {
@@ -316,6 +319,8 @@ impl fmt::Display for Step {
             Step::DeleteProtection { id } => write!(out, "delete protection {id}"),
             Step::SetProblemRecord(record) => write!(out, "set problem {}", record.problem.key()),
             Step::DeleteProblemRecord { id } => write!(out, "delete problem {id}"),
+            Step::SetFloatingAddress(record) => write!(out, "set holder of {} to {}", record.address, record.holder),
+            Step::DeleteFloatingAddress { id } => write!(out, "delete floating address {id}"),
             Step::EnableVolumeRecords => write!(out, "enable volume records"),
             Step::SetVolumesRecorded { node } => write!(out, "volumes of {node} are recorded"),
             Step::CompleteCaRotation { root } => write!(out, "complete-ca-rotation {root}"),

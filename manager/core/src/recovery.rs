@@ -137,6 +137,9 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
     {
         pending_state.put(Cluster { restored_at: Some(now), ..Cluster::clone(cluster) });
     }
+    if let Some(label) = crate::floating::label_after_restore(pending_state.tables()) {
+        pending_state.change_cluster(|cluster| cluster.spec.labels.extend([label]));
+    }
     let mut own = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
     own.description = restore_node.description.clone();
     own.status.state = NodeState::Ready;

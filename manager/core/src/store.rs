@@ -9,6 +9,7 @@ mod alerts;
 mod change;
 mod command;
 mod cow_map;
+mod floating;
 mod homes;
 mod index;
 mod kinds;
@@ -35,6 +36,7 @@ mod volumes;
 
 pub use change::{Change, ChangeSet, Difference};
 pub use command::{Command, TaskPatch, TaskRecord, Write};
+pub(crate) use floating::floating_id;
 pub use index::Addresses;
 pub use kinds::{Object, ObjectId, ObjectKey};
 pub(crate) use node_usage::is_bridged;

@@ -92,6 +92,7 @@ impl Session {
         self.send(ManagerKind::Welcome(Welcome {
             session_id: format!("{:016x}", self.id.0),
             format_version: FORMAT_VERSION,
+            leader_id: self.manager.node().to_string(),
             heartbeat_ms: millis(heartbeat),
         }))
         .await?;

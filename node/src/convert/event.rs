@@ -54,6 +54,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         | Change::ProblemRecord(_)
         | Change::AlertChannel(_)
         | Change::Silence(_)
+        | Change::FloatingAddress(_)
         | Change::User(_)
         | Change::StackPolicy(_) => None,
         Change::Protection(difference) => unprotected_event(difference, now).or_else(|| protection_event(difference)),

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AccessRequest, AlertChannel, AlertRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec,
-    CronStatus, CsiVolume, ErrorCode, Forecast, HomeView, HostVerification, MoveRequest, MoveView, Network, NetworkId,
-    NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProblemView, ProtectionRequest, ProtectionView, Reachability, Release,
-    RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, Service,
-    ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskState,
-    Timestamp, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
+    CronStatus, CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, MoveRequest, MoveView,
+    Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProblemView, ProtectionRequest, ProtectionView,
+    Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
+    SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival, Task, TaskEndpoint,
+    TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView,
+    VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -164,6 +165,8 @@ pub enum ControlRequest {
     ListAlerts,
     /// Reply: `Alerts` with the channel or the silence that was added or removed, or else `Done`.
     Alert { request: Box<AlertRequest> },
+    /// Reply: `Floating`.
+    GetFloating,
 }
 
 /// Selects the spec that an update applies.
@@ -254,6 +257,7 @@ pub enum ControlReply {
     /// Sorted by service.
     Homes(Vec<HomeView>),
     Problems(Vec<ProblemView>),
+    Floating(Box<FloatingStatus>),
     Alerts {
         channels: Vec<AlertChannel>,
         silences: Vec<Silence>,

@@ -4,6 +4,19 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::{FloatingAddressId, Meta, NodeId};
+
+/// The record of who holds an address. An address that no node could take has none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingAddress {
+    pub id: FloatingAddressId,
+    pub meta: Meta,
+    pub address: IpAddr,
+    pub holder: NodeId,
+    /// The node that is handing the address over. The handover began with the last write.
+    pub previous: Option<NodeId>,
+}
+
 /// A node's part in one floating address. A node that has none must not have the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FloatingRole {
@@ -14,4 +27,42 @@ pub enum FloatingRole {
     },
     /// Another node has just taken the address. This one finishes its connections, and announces nothing.
     HandOver,
+}
+
+/// The floating addresses, the serving nodes and the command, as the leader sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingStatus {
+    pub addresses: Vec<FloatingAddressView>,
+    /// Sorted by ID.
+    pub serving: Vec<FloatingNode>,
+    /// `None` if the swarm has no command.
+    pub command: Option<FloatingCommandStatus>,
+    /// No node holds an address, and the command does not run.
+    pub is_paused: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingAddressView {
+    pub address: IpAddr,
+    pub holder: Option<FloatingNode>,
+    /// The node that is handing the address over.
+    pub previous: Option<FloatingNode>,
+    /// Why the address does not answer.
+    pub fault: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingNode {
+    pub id: NodeId,
+    pub name: String,
+    /// The address that the node advertises.
+    pub address: IpAddr,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingCommandStatus {
+    /// The command has succeeded with the current holders and serving nodes.
+    pub is_current: bool,
+    /// How the last run ended, if it failed. It has none of the command's output.
+    pub error: Option<String>,
 }

@@ -163,6 +163,8 @@ identifiers! {
     VolumeRecordId,
     /// Identifies the record of a service's home node.
     HomeId,
+    /// Identifies the record of a floating address. Its bits are those of the address.
+    FloatingAddressId,
     /// Identifies the record of a slot's backups and standby copy.
     ProtectionId,
     /// Identifies a data job, or a copy that data jobs create. Never reused.

@@ -42,6 +42,8 @@ pub enum Rule {
     RouteErrors,
     RouteCertificateProblem,
     RouteCertificateExpiring,
+    FloatingAddressDown,
+    FloatingCommandFailing,
     ChannelFailing,
     /// A service or a stack got a new spec.
     Release,

@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["releases", "moves"],
     &["objects"],
     &["admission"],
+    &["floating"],
     &["backups", "routes"],
     &["reconcile"],
     &["volumes", "rotation", "allowances", "alerts"],
@@ -34,14 +35,24 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// One of these may use another only through the items of its root module, or through a module in [`INTERFACES`].
-const FEATURES: &[&str] = &["access", "backups", "moves", "releases", "routes", "traffic"];
+const FEATURES: &[&str] = &["access", "backups", "floating", "moves", "releases", "routes", "traffic"];
 
 /// The modules that a feature offers to other features.
 const INTERFACES: &[&str] = &["releases::canary"];
 
 /// The modules that change the store only by steps, except for [`DIRECT_WRITERS`].
-const PLANNERS: &[&str] =
-    &["backups", "moves", "plan", "problems", "reconcile", "reconcile_round", "routes", "traffic", "volumes"];
+const PLANNERS: &[&str] = &[
+    "backups",
+    "floating",
+    "moves",
+    "plan",
+    "problems",
+    "reconcile",
+    "reconcile_round",
+    "routes",
+    "traffic",
+    "volumes",
+];
 
 /// The executor of steps, and the handler of clients' requests for moves.
 const DIRECT_WRITERS: &[&str] = &["reconcile::execute", "moves::requests"];

@@ -166,7 +166,7 @@ impl FakeManager {
         session.hostname = codec::decode::<NodeDescription>(&register.description).unwrap().hostname;
         register.data_path_address.parse::<std::net::IpAddr>().unwrap();
         session
-            .send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms, format_version: 0 }))
+            .send_frame(ToWorker::Welcome(Welcome { session_id: "s".into(), heartbeat_ms, ..Welcome::default() }))
             .await;
         session
     }

@@ -7,6 +7,7 @@ use shoal_proto::model::{
     Service, Task, TaskSpec,
 };
 use shoal_syntax::access::{Allowance, HIDDEN, Right, Rights, hide_values};
+use shoal_syntax::label::FLOATING_COMMAND;
 
 use crate::allowances::is_allowed;
 use crate::allowances::ownership::stack_of_user;
@@ -93,6 +94,7 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         // The API shows no values from the specs in revisions. The others are public, or their request was checked.
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
+        | ControlReply::Floating(_)
         | ControlReply::Done
         | ControlReply::Nodes(_)
         | ControlReply::Node(_)
@@ -144,6 +146,9 @@ fn redact_cluster(cluster: &mut Cluster) {
     *unlock_key = None;
     *user_ca = None;
     spec.ca.external.clear();
+    if let Some(command) = spec.labels.get_mut(FLOATING_COMMAND) {
+        HIDDEN.clone_into(command);
+    }
     spec.log_driver.iter_mut().for_each(|driver| hide_options(&mut driver.options));
 }
 

@@ -111,6 +111,7 @@ impl Check<'_> {
             | Request::ListMoves
             | Request::ListProblems { .. }
             | Request::ListAlerts
+            | Request::GetFloating
             | Request::ListProtections { reference: None } => {
                 self.unless(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
             }

@@ -9,9 +9,11 @@ use shoal_syntax::label::{self, ALERT_DELAY};
 use super::Problems;
 use super::backups::check_swarm_backups;
 use super::control_characters::check_default_log_tag;
+use super::floating::check_new_addresses;
 use super::routes::check_proxy_settings;
 use super::stored_labels::are_same;
 use crate::labels::ACME_PREFIX;
+use crate::labels::floating::{FLOATING_PREFIX, FloatingSettings};
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 use crate::store::Tables;
 
@@ -26,7 +28,11 @@ pub(crate) fn check_cluster_update(
     for label in [ALERT_DELAY, NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES].into_iter().filter(|label| !is_changed(label)) {
         checked.labels.remove(label);
     }
+    if !is_changed(&FLOATING_PREFIX) {
+        checked.labels.retain(|key, _| !key.starts_with(FLOATING_PREFIX));
+    }
     check_cluster(&checked)?;
+    check_new_addresses(tables, &stored.labels, &spec.labels)?;
     if [ProxySettings::PREFIX, ACME_PREFIX].iter().any(is_changed) {
         check_proxy_settings(tables, &spec.labels)?;
     }
@@ -62,6 +68,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
         }
     }
     if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {
+        problems.add(problem);
+    }
+    if let Err(problem) = FloatingSettings::from_labels(&spec.labels) {
         problems.add(problem);
     }
     if let Some(Err(errors)) = spec.log_driver.as_ref().map(LogConfig::parse) {

@@ -9,7 +9,9 @@ use super::Problems;
 use crate::labels::network_options::requested_mtu;
 use crate::limits::{DUAL_STACK_IPV6_PREFIX_MAX, IPV6_MTU, SUBNETS_PER_NETWORK};
 use crate::names::display_name;
-use crate::reconcile::subnet::{free_ipv6_subnet, free_subnet, ingress_subnet, overlapping_network, shadowed_route};
+use crate::reconcile::subnet::{
+    floating_address_in, free_ipv6_subnet, free_subnet, ingress_subnet, overlapping_network, shadowed_route,
+};
 use crate::store::Tables;
 
 /// Loopback, link-local, multicast and other reserved ranges.
@@ -94,6 +96,9 @@ fn check_subnet_available(tables: &Tables, subnet: &Cidr, problems: &mut Problem
             "Pool overlaps with other one on this address space: {subnet} overlaps {taken} of network {}; use another subnet",
             other.spec.name
         ));
+    }
+    if let Some(address) = floating_address_in(tables, subnet) {
+        problems.add(format!("subnet {subnet} contains the floating address {address}: use another subnet"));
     }
     if let Some((node, route)) = shadowed_route(tables, subnet) {
         problems.add(format!(

@@ -47,6 +47,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListHomes { .. }
         | Request::ListProblems { .. }
         | Request::ListAlerts
+        | Request::GetFloating
         | Request::ListMoves
         | Request::ListProtections { .. }
         | Request::CheckRelease { .. }

@@ -55,6 +55,11 @@ impl ControlPlane {
                     leader_state.on_driver_response((id, answer), &self.tables, self.config.node);
                 }
             }
+            Input::FloatingCommandEnded { started, result } => {
+                if let Some(leader_state) = &mut self.leader {
+                    leader_state.on_floating_command_end(started, result);
+                }
+            }
             Input::MemberAddress(member) => {
                 if let Some(leader_state) = &mut self.leader {
                     leader_state.member_address(member);

@@ -1,14 +1,15 @@
 //! One worker's session: what it has been sent, and which parts of that are stale.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, MoveAssignment, MoveId, NetworkAssignment,
-    NetworkAttachment, NetworkId, NodeId, RecordedVolume, Revision, RouteCheck, RouteKey, SecretOrConfigAssignment,
-    SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskAssignment, TaskId, TaskState, VolumeAssignment,
-    VolumeId,
+    AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, FloatingRole, MoveAssignment, MoveId,
+    NetworkAssignment, NetworkAttachment, NetworkId, NodeId, RecordedVolume, Revision, RouteCheck, RouteKey,
+    SecretOrConfigAssignment, SecretOrConfigId, ServiceId, StandaloneAttachment, Task, TaskAssignment, TaskId,
+    TaskState, VolumeAssignment, VolumeId,
 };
 
 use super::assignments::{self, is_assigned};
@@ -20,6 +21,7 @@ use super::secret_driver::DriverRequests;
 use super::secrets::SessionSecrets;
 use crate::backups::assignments::node_jobs;
 use crate::backups::slot::has_standby;
+use crate::floating::node_roles;
 use crate::reconcile::readiness::route_check;
 use crate::routes::PROXY_VERSION;
 use crate::store::Tables;
@@ -47,6 +49,7 @@ pub(super) struct Session {
     local_volumes: SortedMap<String, RecordedVolume>,
     moves: SortedMap<MoveId, Arc<MoveAssignment>>,
     data_jobs: SortedMap<DataJobId, Arc<DataJobAssignment>>,
+    floating: SortedMap<IpAddr, FloatingRole>,
     attachments: SortedMap<AttachmentId, StandaloneAttachment>,
     attachable: Arc<SortedMap<NetworkId, String>>,
 }
@@ -61,6 +64,7 @@ pub(super) struct StaleAssignments {
     pub(super) local_volumes: bool,
     pub(super) moves: bool,
     pub(super) data_jobs: bool,
+    pub(super) floating: bool,
     /// The sequence number of a data-path verification to request from the worker.
     pub(super) verify: Option<u64>,
 }
@@ -119,6 +123,7 @@ impl Session {
             local_volumes: SortedMap::new(),
             moves: SortedMap::new(),
             data_jobs: SortedMap::new(),
+            floating: SortedMap::new(),
             attachments: SortedMap::new(),
             attachable: Arc::default(),
         }
@@ -225,6 +230,10 @@ impl Session {
             let before = std::mem::replace(&mut self.data_jobs, node_jobs(flush.tables, node));
             diff.data_jobs = changes(&before, &self.data_jobs);
         }
+        if stale.floating && self.format_version >= FormatVersion::V15 {
+            let before = std::mem::replace(&mut self.floating, node_roles(flush.tables, node));
+            diff.floating = changes(&before, &self.floating);
+        }
         for id in stale.tasks {
             self.add_task(flush, (node, id), diff);
         }
@@ -308,6 +317,7 @@ fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
         local_volumes: true,
         moves: true,
         data_jobs: true,
+        floating: true,
         verify: None,
     }
 }

@@ -53,7 +53,7 @@ impl LeaderState {
         for node in self.fault_reports.daemons_away() {
             suspects.remove(&node);
         }
-        self.dispatcher.set_suspects(suspects, tables);
+        self.floating.is_due |= self.dispatcher.set_suspects(suspects, tables);
     }
 
     /// Plans the state changes of the nodes whose heartbeats have timed out.

@@ -15,7 +15,9 @@ impl LeaderState {
     pub(crate) fn health(&mut self, node: NodeId, session: SessionId, report: HealthReport) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
-            self.problems.on_report(node, Some(sanitize::health(report, self.now)));
+            let report = sanitize::health(report, self.now);
+            self.floating.on_report(node, &report, self.now);
+            self.problems.on_report(node, Some(report));
         }
         rejection
     }

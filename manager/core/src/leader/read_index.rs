@@ -5,7 +5,7 @@
 //! never logged; and lease renewals, because a new leader may consider the lease expired. One quorum check serves all
 //! requests that arrived before it.
 
-use shoal_proto::model::{Actor, ControlRequest, NodeId};
+use shoal_proto::model::{Actor, ControlReply, ControlRequest, NodeId};
 
 use super::LeaderState;
 use crate::control::Reader;
@@ -116,6 +116,11 @@ impl LeaderState {
             let outcome = match pending {
                 PendingRead::Read(ControlRequest::ListProblems { since }, actor) => {
                     self.problems.list(tables, actor.as_ref(), since, self.now).map(Answer::Control)
+                }
+                PendingRead::Read(mut request @ ControlRequest::GetFloating, actor) => {
+                    let status = Box::new(self.floating.status(tables, &self.dispatcher));
+                    access::authorize(tables, actor.as_ref(), &mut request)
+                        .map(|_| Answer::Control(ControlReply::Floating(status)))
                 }
                 PendingRead::Read(mut request, actor) => access::authorize(tables, actor.as_ref(), &mut request)
                     .and_then(|rights| Ok(Answer::Control(access::filter(tables, rights, reader.read(&request)?)))),

@@ -108,6 +108,8 @@ impl LeaderState {
         self.protection.advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
+            // A lost holder is replaced even while the log is behind.
+            self.advance_floating();
             let behind = raft_node.next_index().saturating_sub(raft_node.applied()) > PROPOSALS_IN_FLIGHT;
             if self.dirty.is_empty() || behind || self.effort >= ITERATION_WORK {
                 return Ok(());
@@ -193,6 +195,7 @@ impl LeaderState {
                 _ => {}
             }
             self.protection.on_change(&change);
+            self.floating.on_change(&change);
             self.traffic.on_change(&change, self.pending_state.tables(), self.now);
             self.problems.on_change(&change, self.pending_state.tables(), self.now);
             self.dirty.mark(&change, self.pending_state.tables());

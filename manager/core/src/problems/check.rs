@@ -5,8 +5,8 @@ use std::time::Duration;
 use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AlertChannelId, HealthReport, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId, Severity, SubjectKind,
-    Timestamp,
+    AlertChannelId, FloatingStatus, HealthReport, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId, Severity,
+    SubjectKind, Timestamp,
 };
 
 use crate::limits::{PROBLEM_TEXT_BYTES, PROBLEM_TITLE_BYTES};
@@ -74,6 +74,7 @@ fn defaults(rule: Rule) -> (Severity, u64) {
         Rule::NoLeader | Rule::NodeDown | Rule::ManagerUnreachable | Rule::DiskFull | Rule::NoRunningTask => {
             (Critical, 1)
         }
+        Rule::FloatingAddressDown | Rule::FloatingCommandFailing => (Critical, 1),
         Rule::ProxyDown | Rule::DataCopyProblem => (Critical, 2),
         Rule::RouteCertificateExpiring => (Critical, 5),
         Rule::CrashLoop | Rule::JobFailed | Rule::ReleaseFailed | Rule::UpdateStuck | Rule::Failover => (Warning, 0),
@@ -104,6 +105,7 @@ pub(super) struct Observations {
     pub(super) fragile: Option<SortedMap<ServiceId, String>>,
     /// Releases that failed earlier are from before the upgrade to format version 14.
     pub(super) recording_since: Timestamp,
+    pub(super) floating: FloatingStatus,
 }
 
 /// A condition that holds now.

@@ -4,8 +4,8 @@
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Actor, Announced, ControlError, ControlReply, ControlRequest, HealthReport, Node, NodeId, ProblemEnd, ServiceId,
-    Survival, Timestamp, Workload,
+    Actor, Announced, ControlError, ControlReply, ControlRequest, FloatingStatus, HealthReport, Node, NodeId,
+    ProblemEnd, ServiceId, Survival, Timestamp, Workload,
 };
 
 use super::check::{Check, Observations, Subject};
@@ -132,6 +132,13 @@ impl Controller {
             self.dirty.extend(report.failing_routes.iter().map(|route| Subject::Route(route.url.clone())));
         }
         self.observed.reports.extend(report.map(|report| (node, report)));
+    }
+
+    pub(crate) fn on_floating(&mut self, status: FloatingStatus) {
+        if status != self.observed.floating {
+            self.observed.floating = status;
+            self.dirty.insert(Subject::Swarm);
+        }
     }
 
     /// Takes the result of the simulated loss of each node. `None` says that the swarm is not analyzed.

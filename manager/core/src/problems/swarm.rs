@@ -1,7 +1,7 @@
 //! The rules for the swarm as a whole, and for its channels.
 
 use shoal_collections::SortedSet;
-use shoal_proto::model::{AlertChannelId, NodeId, Problem, ProblemSubject, Rule, SubjectKind, Timestamp};
+use shoal_proto::model::{AlertChannelId, NodeId, Problem, ProblemSubject, Rule, Severity, SubjectKind, Timestamp};
 use shoal_syntax::human::counted;
 
 use super::check::{Check, Subject, problem, subject};
@@ -38,6 +38,7 @@ pub(super) fn check(check: &mut Check<'_>) {
     check.subject = Some(swarm_subject(tables));
     check.depends_on_time = true;
     check_quorum(check);
+    check_floating(check);
     if let Some(cluster) = tables.cluster()
         && let Ok(root) = Leaf::without_key(cluster.root_ca.certificate_pem.as_bytes())
         && root.not_after < check.now + ROOT_EXPIRY_NOTICE
@@ -54,6 +55,32 @@ pub(super) fn check(check: &mut Check<'_>) {
         check.add(Rule::MixedVersions, "The nodes run different versions of Shoal", &cause, fix);
     }
     data::check_copies(check, "");
+}
+
+fn check_floating(check: &mut Check<'_>) {
+    let observed = check.observed;
+    let status = &observed.floating;
+    if status.is_paused {
+        let cause = "A restored swarm pauses them and their command, because the original may still run.";
+        let fix = "If no other swarm uses them, run `shoal swarm update --label-rm shoal.floating.paused`.";
+        let finding = check.add(Rule::FloatingAddressDown, "The floating addresses are paused", cause, fix);
+        finding.problem.severity = Severity::Warning;
+        return;
+    }
+    let faults = status.addresses.iter().filter_map(|it| Some(format!("{}: {}.", it.address, it.fault.as_ref()?)));
+    let cause = faults.collect::<Vec<_>>().join(" ");
+    if !cause.is_empty() {
+        let fix = "Run `shoal swarm addresses`. A holder must be reachable, upgraded, not drained, and serve routes.";
+        check.add(Rule::FloatingAddressDown, "A floating address is not served", &cause, fix);
+    }
+    let Some(command) = &status.command else { return };
+    if let Some(error) = &command.error {
+        let cause = format!("Its last run {error}. The leader keeps retrying.");
+        let fix = "Run `journalctl -u shoald` on the leader to see its output. It must work on every manager.";
+        check.add(Rule::FloatingCommandFailing, "The swarm's floating command fails", &cause, fix);
+    } else if !command.is_current {
+        check.unknown.push(Rule::FloatingCommandFailing);
+    }
 }
 
 /// A swarm with one manager has chosen to tolerate no failure.

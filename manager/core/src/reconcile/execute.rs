@@ -69,6 +69,8 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         Step::DeleteProtection { id } => pending.remove(ObjectKey::Protection(id)),
         Step::SetProblemRecord(record) => pending.put(*record),
         Step::DeleteProblemRecord { id } => pending.remove(ObjectKey::ProblemRecord(id)),
+        Step::SetFloatingAddress(record) => pending.put(*record),
+        Step::DeleteFloatingAddress { id } => pending.remove(ObjectKey::FloatingAddress(id)),
         Step::EnableVolumeRecords => pending.change_cluster(|cluster| cluster.has_volume_records = true),
         Step::SetVolumesRecorded { node } => pending.change(node, |node| node.has_recorded_volumes = true),
         Step::Release { volume, task } => pending.change(volume, |volume| drop(volume.users.remove(&task))),
@@ -77,9 +79,7 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
         }
         Step::DeleteTask { task } => pending.remove(ObjectKey::Task(task)),
         Step::Publish { service, endpoint } => pending.change(service, |service| service.endpoint = *endpoint),
-        Step::SetUpdateStatus { service, status } => {
-            pending.change(service, |service| service.update_status = Some(status));
-        }
+        Step::SetUpdateStatus { service, status } => pending.change(service, |it| it.update_status = Some(status)),
         Step::RollBack { service, status } => roll_back(pending, service, status),
         Step::Schedule { service, cron_state } => store_cron_state(pending, service, *cron_state),
         Step::SetIngressAddress { node, address } => pending.change(node, |node| node.ingress_address = address),

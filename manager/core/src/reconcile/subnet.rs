@@ -15,6 +15,10 @@ pub(crate) fn overlapping_network<'a>(tables: &'a Tables, subnet: &Cidr) -> Opti
     tables.networks().find_map(|network| shared(network))
 }
 
+pub(crate) fn floating_address_in(tables: &Tables, subnet: &Cidr) -> Option<IpAddr> {
+    tables.floating_addresses().map(|record| record.address).find(|address| subnet.contains(*address))
+}
+
 /// Returns a node and one of its routes that containers could not use on a network with this subnet.
 pub(crate) fn shadowed_route(tables: &Tables, subnet: &Cidr) -> Option<(Arc<Node>, Cidr)> {
     tables.nodes().find_map(|node| {
@@ -99,6 +103,7 @@ fn free_in(tables: &Tables, pool: &Cidr, prefix: u8, taken: ConflictCheck<'_>) -
     while start + (step - 1) <= highest {
         let candidate = Cidr { address: pool.address_from_bits(start)?, prefix };
         let other = overlapping_network(tables, &candidate).map(|(_, other)| other).or_else(|| taken(&candidate));
+        let other = other.or_else(|| floating_address_in(tables, &candidate).map(Cidr::host));
         let Some(other) = other else { return Some(candidate) };
         start = (other.bounds().1 + 1).max(start + step).next_multiple_of(step);
     }

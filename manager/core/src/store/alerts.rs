@@ -87,7 +87,7 @@ impl Tables {
 }
 
 /// Sets or removes an object and returns the previous value.
-fn set<I: Ord + Clone, T>(table: &mut CowMap<I, Arc<T>>, id: I, object: Option<Arc<T>>) -> Option<Arc<T>> {
+pub(super) fn set<I: Ord + Clone, T>(table: &mut CowMap<I, Arc<T>>, id: I, object: Option<Arc<T>>) -> Option<Arc<T>> {
     let before = table.remove(&id);
     if let Some(object) = object {
         table.insert(id, object);

@@ -87,6 +87,10 @@ macro_rules! with_kinds {
             Silence(SilenceId) {
                 list: "silences", get: silence, all: silences, set: set_silence, weight: NODE_WEIGHT, order: 5
             }
+            FloatingAddress(FloatingAddressId) {
+                list: "floating_addresses", get: floating_address, all: floating_addresses, set: set_floating_address,
+                weight: VOLUME_RECORD_WEIGHT, order: 5
+            }
         }
     };
 }

@@ -69,6 +69,7 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        Request::GetFloating => FormatVersion::V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
         // An older leader would run the service's entrypoint.
         Request::RunTask { one_off, .. } if !one_off.command.is_empty() => V13,
@@ -152,6 +153,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
             for_service(&object.spec).max(V11)
         }
+        Write::FloatingAddress { .. } => FormatVersion::V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
@@ -191,6 +193,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::VolumeRecord(_) => V6,
             ObjectKey::Home(_) => V13,
             ObjectKey::ProblemRecord(_) | ObjectKey::AlertChannel(_) | ObjectKey::Silence(_) => V14,
+            ObjectKey::FloatingAddress(_) => FormatVersion::V15,
             ObjectKey::Certificate(_) => V8,
             ObjectKey::Protection(_) => V9,
             ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    Cluster, Id, Meta, Network, NetworkId, Node, NodeId, PortProtocol, Role, SecretOrConfig, SecretOrConfigId, Service,
-    ServiceId, Task, TaskId, TaskSpec, Timestamp, Version,
+    Cluster, FloatingAddress, FloatingAddressId, Id, Meta, Network, NetworkId, Node, NodeId, PortProtocol, Role,
+    SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, TaskSpec, Timestamp, Version,
 };
 
 use super::alerts::Alerts;
@@ -35,6 +35,7 @@ pub struct Tables {
     pub(super) secrets_and_configs: SecretsAndConfigs,
     pub(super) volumes: Volumes,
     pub(super) alerts: Alerts,
+    pub(super) floating_addresses: CowMap<FloatingAddressId, Arc<FloatingAddress>>,
     pub(super) homes: Homes,
     pub(super) moves: Moves,
     pub(super) protections: Protections,

@@ -200,6 +200,8 @@ table! {
     FLOATING_ADDRESSES = "shoal.floating.addresses", [Swarm], User, Refused, 15/1, List("IP addresses");
     /// Runs on the leader whenever a holder or the set of serving nodes changes.
     FLOATING_COMMAND = "shoal.floating.command", [Swarm], User, Refused, 15/1, COMMAND;
+    /// Releases those addresses and stops that command. Restoring a backup sets it.
+    FLOATING_PAUSED = "shoal.floating.paused", [Swarm], User, Refused, 15/1, Boolean;
     /// Encrypts new overlay networks, unless they say otherwise.
     ENCRYPT_NETWORKS = "shoal.encrypt-networks", [Swarm], User, Refused, 15/1, Boolean;
 }

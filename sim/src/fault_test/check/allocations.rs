@@ -160,6 +160,7 @@ impl CommittedState {
             | Change::ProblemRecord(_)
             | Change::AlertChannel(_)
             | Change::Silence(_)
+            | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_) => {}
@@ -195,6 +196,7 @@ impl CommittedState {
             | Change::ProblemRecord(_)
             | Change::AlertChannel(_)
             | Change::Silence(_)
+            | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_)

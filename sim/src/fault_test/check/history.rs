@@ -126,6 +126,7 @@ impl History {
             Change::ProblemRecord(difference) => difference.after.as_deref().map(digest),
             Change::AlertChannel(difference) => difference.after.as_deref().map(digest),
             Change::Silence(difference) => difference.after.as_deref().map(digest),
+            Change::FloatingAddress(difference) => difference.after.as_deref().map(digest),
             Change::User(difference) => difference.after.as_deref().map(digest),
             Change::StackPolicy(difference) => difference.after.as_deref().map(digest),
             Change::Protection(difference) => difference.after.as_deref().map(digest),

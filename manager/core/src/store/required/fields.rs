@@ -135,6 +135,7 @@ checked_fields! {
     AlertChannelSpec { name, kind, url, secret, destination, ca_pem, stacks, severity, releases }
     Silence { id, meta, scope, until, author, comment }
     SilenceScope { problem, stack, service, node }
+    FloatingAddress { id, meta, address, holder, previous }
     StackPolicy { id, meta, stack, allowed }
     Standby { copy, point }
     StagedCopy { id, node }

@@ -1,0 +1,243 @@
+//! Chooses the holder of each floating address among the serving nodes.
+//!
+//! A holder keeps its address for as long as it serves, and also if no other node can take it. If it still runs when
+//! the address moves, it hands the address over.
+
+use std::net::IpAddr;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    Availability, Cidr, FloatingAddress, FloatingAddressView, FloatingNode, FloatingStatus, HealthReport, Meta, Node,
+    NodeId, NodeState, Timestamp,
+};
+
+use super::command::Command;
+use super::{advertised_address, settings};
+use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER};
+use crate::names::{display_name, node_name};
+use crate::plan::Step;
+use crate::predicates::is_in_maintenance;
+use crate::routes;
+use crate::store::{Change, Tables, floating_id};
+use crate::versions::can_store;
+
+/// What the leader knows about the nodes besides the store.
+pub(crate) trait Contact {
+    /// Its peers cannot reach the node.
+    fn is_suspect(&self, node: NodeId) -> bool;
+    /// The node has a session and has applied its assignments, so it can take an address at once.
+    fn is_current(&self, node: NodeId) -> bool;
+}
+
+/// The leader's memory about floating addresses.
+#[derive(Debug)]
+pub(crate) struct Controller {
+    leader: NodeId,
+    /// Something that the decisions depend on has changed.
+    pub(crate) is_due: bool,
+    /// The nodes that are handing an address over, or that have one which another node will take.
+    pub(crate) leaving: SortedSet<NodeId>,
+    /// An address waits for a node to become current, or for time to pass.
+    is_waiting: bool,
+    /// This and `errors` outlast a node's session, so that a restart of its daemon changes nothing.
+    without_proxy: SortedSet<NodeId>,
+    errors: SortedMap<NodeId, String>,
+    failed_at: SortedMap<NodeId, Timestamp>,
+    pub(crate) command: Command,
+}
+
+impl Controller {
+    pub(crate) fn new(leader: NodeId, now: Timestamp) -> Self {
+        Self {
+            leader,
+            is_due: true,
+            leaving: SortedSet::new(),
+            is_waiting: false,
+            without_proxy: SortedSet::new(),
+            errors: SortedMap::new(),
+            failed_at: SortedMap::new(),
+            command: Command::new(now),
+        }
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.is_due |= self.is_waiting;
+    }
+
+    pub(crate) fn on_change(&mut self, change: &Change) {
+        self.is_due |= matches!(change, Change::Node(_) | Change::Cluster(_) | Change::FloatingAddress(_));
+        if let Change::Node(node) = change
+            && let (Some(removed), None) = (&node.before, &node.after)
+        {
+            self.without_proxy.remove(&removed.id);
+            self.errors.remove(&removed.id);
+        }
+    }
+
+    pub(crate) fn on_report(&mut self, node: NodeId, report: &HealthReport, now: Timestamp) {
+        self.is_due |= match report.proxy_error {
+            Some(_) => self.without_proxy.insert(node),
+            None => self.without_proxy.remove(&node),
+        };
+        self.is_due |= self.errors.remove(&node) != report.floating_error;
+        if let Some(error) = &report.floating_error {
+            self.errors.insert(node, error.clone());
+            self.failed_at.insert(node, now);
+        }
+    }
+
+    /// Plans the changes of holders, and the ends of handovers.
+    pub(crate) fn plan(&mut self, tables: &Tables, contact: &dyn Contact, now: Timestamp) -> Vec<Step> {
+        let mut settings = settings(tables);
+        if settings.is_paused || (settings.is_used() && !can_store(tables, FormatVersion::V15)) {
+            settings.addresses.clear();
+        }
+        self.failed_at.retain(|_, at| now.since(*at) < FAILED_HOLDER_PAUSE);
+        self.leaving.clear();
+        self.is_waiting = false;
+        let is_valid =
+            |it: &FloatingAddress| settings.addresses.contains(&it.address) && tables.node(it.holder).is_some();
+        let obsolete = tables.floating_addresses().filter(|record| !is_valid(record));
+        let mut steps: Vec<Step> = obsolete.map(|record| Step::DeleteFloatingAddress { id: record.id }).collect();
+        if settings.addresses.is_empty() {
+            return steps;
+        }
+        let serving = self.serving(tables, contact);
+        let mut holders: SortedMap<IpAddr, NodeId> =
+            tables.floating_addresses().filter(|it| is_valid(it)).map(|it| (it.address, it.holder)).collect();
+        for &address in &settings.addresses {
+            let holder = holders.get(&address).copied();
+            let mut candidates = serving.clone();
+            // Without a command, nothing can route an address of a LAN to a node elsewhere.
+            let is_lan_only = settings.command.is_none() && tables.nodes().any(|node| is_on_link(node, address));
+            if is_lan_only || candidates.iter().any(|node| is_on_link(node, address)) {
+                candidates.retain(|node| is_on_link(node, address));
+            }
+            let successors = self.successors(&candidates, holder);
+            if !successors.is_empty() {
+                self.leaving.extend(holder);
+            }
+            self.is_waiting |= !successors.is_empty() || holder.is_some_and(|it| self.errors.contains_key(&it));
+            // The loss of the leader takes longest to notice.
+            let rank = |node: &NodeId| (*node == self.leader, holders.values().filter(|it| *it == node).count());
+            let id = floating_id(address);
+            if let Some(next) = successors.into_iter().filter(|node| contact.is_current(*node)).min_by_key(rank) {
+                holders.insert(address, next);
+                let previous = holder.filter(|node| is_running(tables, contact, *node));
+                let meta = Meta { created_at: now, ..Meta::default() };
+                steps.push(Step::SetFloatingAddress(Box::new(FloatingAddress {
+                    id,
+                    meta,
+                    address,
+                    holder: next,
+                    previous,
+                })));
+                self.command.hurry(now);
+            } else if let Some(record) = tables.floating_address(id).filter(|record| is_valid(record)) {
+                steps.extend(self.end_handover(tables, contact, record, now));
+            }
+        }
+        steps
+    }
+
+    fn serving<'a>(&self, tables: &'a Tables, contact: &dyn Contact) -> Vec<&'a Node> {
+        let proxy = routes::settings(tables);
+        let serves = |node: &&Node| {
+            matches!(node.status.state, NodeState::Ready | NodeState::Disconnected)
+                && !contact.is_suspect(node.id)
+                && node.spec.availability != Availability::Drain
+                && !is_in_maintenance(node)
+                && node.description.format_version >= FormatVersion::V15
+                && routes::is_selected(&proxy, node)
+                && !self.without_proxy.contains(&node.id)
+        };
+        tables.nodes().map(AsRef::as_ref).filter(serves).collect()
+    }
+
+    /// Returns the candidates that may take the address. There are none if the holder should keep it.
+    fn successors(&self, candidates: &[&Node], holder: Option<NodeId>) -> Vec<NodeId> {
+        let all: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
+        let mut sound = all.clone();
+        sound.retain(|node| !self.errors.contains_key(node) && !self.failed_at.contains_key(node));
+        match holder.filter(|holder| all.contains(holder)) {
+            Some(holder) if self.errors.contains_key(&holder) => sound,
+            Some(_) => Vec::new(),
+            None if sound.is_empty() => all,
+            None => sound,
+        }
+    }
+
+    /// In a cloud, new connections go to the previous holder until the command has succeeded.
+    fn end_handover(
+        &mut self,
+        tables: &Tables,
+        contact: &dyn Contact,
+        record: &FloatingAddress,
+        now: Timestamp,
+    ) -> Option<Step> {
+        let previous = record.previous?;
+        let moved_at = self.command.idle_since().map(|since| since.max(record.meta.updated_at));
+        if moved_at.is_some_and(|at| now.since(at) >= HANDOVER) || !is_running(tables, contact, previous) {
+            return Some(Step::SetFloatingAddress(Box::new(FloatingAddress { previous: None, ..record.clone() })));
+        }
+        self.leaving.insert(previous);
+        self.is_waiting = true;
+        None
+    }
+
+    /// Gives the command the facts in `tables`, which hold once the log entry `index` is committed. Returns the status
+    /// without the serving nodes.
+    pub(crate) fn review(
+        &mut self,
+        tables: &Tables,
+        contact: &dyn Contact,
+        index: u64,
+        now: Timestamp,
+    ) -> FloatingStatus {
+        let settings = settings(tables);
+        let mut status = if settings.is_used() { self.status(tables, contact) } else { FloatingStatus::default() };
+        self.command.set_facts(settings.command, &status, index, now);
+        status.command = settings.command.map(|_| self.command.status());
+        FloatingStatus { serving: Vec::new(), ..status }
+    }
+
+    pub(crate) fn status(&self, tables: &Tables, contact: &dyn Contact) -> FloatingStatus {
+        let settings = settings(tables);
+        let view = |address: &IpAddr| {
+            let record = tables.floating_address(floating_id(*address));
+            let fault = match record.map(|record| record.holder) {
+                None => Some("no node holds it".to_owned()),
+                Some(holder) if is_running(tables, contact, holder) => {
+                    self.errors.get(&holder).map(|error| format!("{}: {error}", node_name(tables, holder)))
+                }
+                Some(holder) => Some(format!("its holder {} is unreachable", node_name(tables, holder))),
+            };
+            let holder = record.and_then(|record| describe(tables.node(record.holder)?));
+            let previous = record.and_then(|record| describe(tables.node(record.previous?)?));
+            FloatingAddressView { address: *address, holder, previous, fault }
+        };
+        FloatingStatus {
+            addresses: settings.addresses.iter().map(view).collect(),
+            serving: self.serving(tables, contact).into_iter().filter_map(describe).collect(),
+            command: settings.command.map(|_| self.command.status()),
+            is_paused: settings.is_paused,
+        }
+    }
+}
+
+fn describe(node: &Node) -> Option<FloatingNode> {
+    Some(FloatingNode { id: node.id, name: display_name(node), address: advertised_address(node)? })
+}
+
+/// Returns whether the host still answers, as far as the leader knows.
+fn is_running(tables: &Tables, contact: &dyn Contact, id: NodeId) -> bool {
+    let is_up = tables.node(id).is_some_and(|it| it.status.state != NodeState::Down || it.status.is_shutting_down());
+    is_up && !contact.is_suspect(id)
+}
+
+/// A route to the address alone says only that the node has held it.
+fn is_on_link(node: &Node, address: IpAddr) -> bool {
+    let mut routes = node.description.routes.iter();
+    routes.any(|route| route.is_direct && route.subnet.contains(address) && route.subnet != Cidr::host(address))
+}

@@ -1,0 +1,59 @@
+//! The swarm's labels for floating addresses.
+
+use std::net::IpAddr;
+
+use shoal_proto::model::Labels;
+use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND, FLOATING_PAUSED, LabelError};
+
+use crate::limits::{FLOATING_ADDRESSES_MAX, FLOATING_COMMAND_BYTES};
+
+pub(crate) const FLOATING_PREFIX: &str = "shoal.floating.";
+
+#[derive(Default)]
+pub(crate) struct FloatingSettings<'a> {
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) command: Option<&'a str>,
+    pub(crate) is_paused: bool,
+}
+
+impl<'a> FloatingSettings<'a> {
+    pub(crate) fn from_labels(labels: &'a Labels) -> Result<Self, LabelError> {
+        label::check_known(labels, FLOATING_PREFIX)?;
+        let entries = label::list(labels, FLOATING_ADDRESSES)?;
+        if entries.len() > FLOATING_ADDRESSES_MAX {
+            let problem = format!("it has {} addresses: list at most {FLOATING_ADDRESSES_MAX}", entries.len());
+            return Err(LabelError::new(FLOATING_ADDRESSES, &problem));
+        }
+        let mut addresses = Vec::new();
+        for entry in entries {
+            let invalid = |fix| LabelError::invalid(FLOATING_ADDRESSES, entry, fix);
+            let address = entry.parse().map_err(|_| invalid("use an IP address without a prefix length"))?;
+            if !is_unicast(address) {
+                return Err(invalid("use a unicast address that is not loopback, link-local or IPv4-mapped"));
+            }
+            if addresses.contains(&address) {
+                return Err(invalid("list each address once"));
+            }
+            addresses.push(address);
+        }
+        let command = labels.get(FLOATING_COMMAND).map(String::as_str);
+        if command.is_some_and(|it| it.trim().is_empty() || it.len() > FLOATING_COMMAND_BYTES || it.contains('\0')) {
+            let fix = format!("use a shell command of 1 to {FLOATING_COMMAND_BYTES} bytes, or remove the label");
+            return Err(LabelError::new(FLOATING_COMMAND, &fix));
+        }
+        let is_paused = label::boolean(labels, FLOATING_PAUSED)?.unwrap_or(false);
+        Ok(Self { addresses, command, is_paused })
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        !self.addresses.is_empty() || self.command.is_some()
+    }
+}
+
+fn is_unicast(address: IpAddr) -> bool {
+    let is_special = match address {
+        IpAddr::V4(address) => address.octets()[0] == 0 || address.is_broadcast() || address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),
+    };
+    !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
+}

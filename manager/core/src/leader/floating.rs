@@ -1,0 +1,42 @@
+//! Drives the controller of floating addresses and its command.
+
+use shoal_proto::model::{NodeId, Timestamp};
+
+use super::LeaderState;
+use crate::Output;
+use crate::dispatch::Dispatcher;
+use crate::floating::controller::Contact;
+use crate::reconcile::execute_all;
+use crate::store::Tables;
+
+impl Contact for Dispatcher {
+    fn is_suspect(&self, node: NodeId) -> bool {
+        Dispatcher::is_suspect(self, node)
+    }
+
+    fn is_current(&self, node: NodeId) -> bool {
+        Dispatcher::is_current(self, node)
+    }
+}
+
+impl LeaderState {
+    pub(super) fn advance_floating(&mut self) {
+        if !std::mem::take(&mut self.floating.is_due) {
+            return;
+        }
+        let steps = self.floating.plan(self.pending_state.tables(), &self.dispatcher, self.now);
+        execute_all(&mut self.pending_state, &mut self.random, steps);
+        let index = self.pending_state.index() - u64::from(self.pending_state.is_clean());
+        let status = self.floating.review(self.pending_state.tables(), &self.dispatcher, index, self.now);
+        self.problems.on_floating(status);
+    }
+
+    pub(crate) fn poll_floating_command(&mut self, tables: &Tables) -> Option<Output> {
+        self.floating.command.poll(tables.index(), self.now)
+    }
+
+    pub(crate) fn on_floating_command_end(&mut self, started: Timestamp, result: Result<(), String>) {
+        self.floating.command.on_end(started, result, self.now);
+        self.floating.is_due = true;
+    }
+}

@@ -1,0 +1,21 @@
+//! The limits of floating addresses.
+
+use std::time::Duration;
+
+/// Each decision compares every address with every node.
+pub(crate) const FLOATING_ADDRESSES_MAX: usize = 16;
+
+/// The command is one argument of a shell. A longer one belongs in a script.
+pub(crate) const FLOATING_COMMAND_BYTES: usize = 4096;
+
+/// How long the previous holder finishes its connections, once the new ones go to its successor.
+pub(crate) const HANDOVER: Duration = Duration::from_secs(5);
+
+/// How long a node that failed to hold an address is passed over. It keeps an address from circling between such nodes.
+pub(crate) const FAILED_HOLDER_PAUSE: Duration = Duration::from_mins(10);
+
+/// How long a new leader waits for the nodes' reports before it runs the command, unless it moves an address.
+pub(crate) const FLOATING_COMMAND_SETTLE: Duration = Duration::from_secs(5);
+
+/// The first and the longest pause after the command has failed. Providers limit the rate of requests.
+pub(crate) const FLOATING_COMMAND_RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));

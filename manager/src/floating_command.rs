@@ -1,0 +1,133 @@
+//! Runs the swarm's floating command on this host. The control plane decides when, and with which facts.
+//!
+//! The command and its output may contain secrets. The output goes only to the daemon's log.
+
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use shoal_manager_core::{FloatingCommand, Input};
+use shoal_proto::model::Timestamp;
+use tokio::io::{AsyncReadExt, sink};
+use tokio::net::unix::pipe;
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::driver::{Mailbox, Message};
+use crate::limits::{FLOATING_COMMAND_TIMEOUT, FLOATING_OUTPUT_BYTES};
+
+/// The run that the control plane waits for, with its start. Any change kills the previous run.
+pub(crate) type WantedRun = Option<(Timestamp, FloatingCommand)>;
+
+/// Returns when the driver exits.
+pub(crate) async fn serve(mut wanted: watch::Receiver<WantedRun>, mailbox: Mailbox) {
+    loop {
+        let current = wanted.borrow_and_update().clone();
+        let running = async {
+            if let Some((started, command)) = current {
+                let result = run(&command, FLOATING_COMMAND_TIMEOUT).await;
+                // Fails only if the driver has exited.
+                let _ = mailbox.send(Message::Inputs(vec![Input::FloatingCommandEnded { started, result }])).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            changed = wanted.changed() => if changed.is_err() { return },
+            () = running => {}
+        }
+    }
+}
+
+/// The error completes the sentence "Its last run ...".
+async fn run(command: &FloatingCommand, time_limit: Duration) -> Result<(), String> {
+    let mut output = Vec::new();
+    let result = match timeout(time_limit, execute(command, &mut output)).await {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(format!("ended with {status}")),
+        Ok(Err(error)) => Err(format!("could not start: {error}")),
+        Err(_) => Err(format!("was killed after {time_limit:?}")),
+    };
+    let output = String::from_utf8_lossy(&output);
+    match &result {
+        Ok(()) => tracing::info!(?output, "the floating command succeeded"),
+        Err(error) => tracing::warn!(?output, "the floating command {error}"),
+    }
+    result
+}
+
+/// Stores the start of the output.
+async fn execute(command: &FloatingCommand, output: &mut Vec<u8>) -> io::Result<ExitStatus> {
+    let (reader, writer) = io::pipe()?;
+    let mut reader = pipe::Receiver::from_owned_fd(reader.into())?;
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", &command.command.0]).envs(command.environment.clone()).env_remove("NOTIFY_SOCKET");
+    shell.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).current_dir("/").process_group(0);
+    let mut group = ProcessGroup(shell.spawn()?);
+    // A process that the command leaves behind may keep the pipe open, so only the exit ends the run.
+    let reading = async {
+        (&mut reader).take(FLOATING_OUTPUT_BYTES).read_to_end(output).await?;
+        tokio::io::copy(&mut reader, &mut sink()).await
+    };
+    tokio::select! {
+        biased;
+        Err(error) = reading => Err(error),
+        status = group.0.wait() => status,
+    }
+}
+
+/// Kills the shell and its children when it is dropped before the shell has been reaped.
+struct ProcessGroup(Child);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            let _already_gone = kill_process_group(leader, Signal::KILL);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Sensitive;
+
+    use super::*;
+
+    fn command(text: &str) -> FloatingCommand {
+        FloatingCommand { command: Sensitive(text.to_owned()), environment: vec![("SHOAL_HOLDERS", "a b".to_owned())] }
+    }
+
+    #[tokio::test]
+    async fn the_facts_are_in_the_environment_and_the_output_is_bounded() {
+        let mut output = Vec::new();
+        let text = r#"echo "$SHOAL_HOLDERS"; echo c >&2; head -c 1000000 /dev/zero"#;
+        assert!(execute(&command(text), &mut output).await.unwrap().success());
+        assert!(output.starts_with(b"a b\nc\n"));
+        assert_eq!(output.len() as u64, FLOATING_OUTPUT_BYTES);
+    }
+
+    #[tokio::test]
+    async fn an_error_has_none_of_the_output() {
+        let result = run(&command("echo secret; exit 3"), FLOATING_COMMAND_TIMEOUT).await;
+        assert_eq!(result, Err("ended with exit status: 3".to_owned()));
+        let result = run(&command("echo secret; sleep 600"), Duration::from_millis(10)).await;
+        assert_eq!(result, Err("was killed after 10ms".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn losing_the_leadership_kills_the_commands_children() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pipe");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+        let text = format!("sleep 600 >{} & wait", path.display());
+        let (wanted, receiver) = watch::channel(Some((Timestamp(1), command(&text))));
+        let (mailbox, _inbox) = Mailbox::new();
+        shoal_spawn::spawn(serve(receiver, mailbox));
+        // The pipe opens once the child runs, and ends when it is gone.
+        let mut pipe = tokio::fs::File::open(&path).await.unwrap();
+        wanted.send_replace(None);
+        assert_eq!(pipe.read_to_end(&mut Vec::new()).await.unwrap(), 0);
+    }
+}
