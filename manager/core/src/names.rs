@@ -2,6 +2,7 @@
 
 use shoal_collections::IndirectSort;
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeId, Task, Timestamp};
+use shoal_syntax::label::MAINTENANCE;
 
 use crate::limits::{OUTDATED_NODES_NAMED, PROBLEM_BYTES, USER_NAME_LENGTH};
 use crate::store::Tables;
@@ -22,6 +23,11 @@ pub(crate) fn node_name(tables: &Tables, node: NodeId) -> String {
 /// Returns the display names of the nodes, separated by commas.
 pub(crate) fn node_names(tables: &Tables, nodes: &[NodeId]) -> String {
     nodes.iter().map(|node| node_name(tables, *node)).collect::<Vec<_>>().join(", ")
+}
+
+/// Says how to end a node's maintenance.
+pub(crate) fn end_maintenance(node: &Node) -> String {
+    format!("to end the maintenance, run `shoal node update --label-rm {MAINTENANCE} {}`", display_name(node))
 }
 
 /// Returns the name used in task lists: `service.slot`, or `service.node` for a global service.

@@ -101,7 +101,7 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
         target.perform(plan)?;
     }
     reconcile_volumes(target, &changed_volumes, volumes::decide_publications)?;
-    if std::mem::take(&mut dirty.rebalance) {
+    if std::mem::take(&mut dirty.rebalance) || (needs_scheduling && scheduler::is_refilling(target.tables())) {
         let plan = scheduler::rebalance(target.tables(), target.cache(), target.now());
         target.perform(plan)?;
     }

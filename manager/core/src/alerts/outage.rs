@@ -10,7 +10,8 @@ use shoal_proto::model::{
 
 use super::due::{delay_cap, is_wanted, skip_unheard};
 use super::message::{Item, Message, Purpose, hash};
-use crate::limits::{OUTAGE_DELAY, OUTAGE_DELAY_MIN, OUTAGE_STAGGER};
+use crate::limits::{OUTAGE_DELAY, OUTAGE_DELAY_MIN, OUTAGE_STAGGER, PLANNED_ABSENCE};
+use crate::predicates::is_in_maintenance;
 use crate::store::{PendingState, Tables};
 
 /// Describes the problem of a manager that has had no leader since the given time.
@@ -37,7 +38,10 @@ pub(super) fn speaks_at(
         return None;
     }
     let rank = tables.managers().filter(|manager| manager.id < own).count();
-    Some(since + delay_cap(tables, OUTAGE_DELAY).max(OUTAGE_DELAY_MIN) + OUTAGE_STAGGER * rank as u32)
+    // Neither of two managers can reboot without an outage.
+    let is_planned = tables.managers().count() == 2 && tables.managers().any(|manager| is_in_maintenance(manager));
+    let delay = if is_planned { PLANNED_ABSENCE } else { delay_cap(tables, OUTAGE_DELAY).max(OUTAGE_DELAY_MIN) };
+    Some(since + delay + OUTAGE_STAGGER * rank as u32)
 }
 
 impl Outage {

@@ -18,7 +18,7 @@ use super::standby::check_fit;
 use crate::limits::PROTECTION_RETRY_MAX;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
-use crate::predicates::{confirm_stopped, is_live};
+use crate::predicates::{confirm_stopped, is_in_maintenance, is_live};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::mounts::local_mounts;
@@ -102,7 +102,8 @@ pub(super) fn failover_wanted_since(
     record: &Protection,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let fails_over_automatically = slot.failover_delay().is_some() && slot.has_live_task();
+    let will_return = record.home.and_then(|home| slot.tables.node(home)).is_some_and(|home| is_in_maintenance(home));
+    let fails_over_automatically = slot.failover_delay().is_some() && slot.has_live_task() && !will_return;
     if fails_over_automatically { lost_at(slot.tables, record, now) } else { None }
 }
 

@@ -5,7 +5,8 @@ use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Ru
 use super::check::{Check, Key, Subject, subject};
 use super::data::recovery_advice;
 use crate::limits::PLANNED_ABSENCE;
-use crate::names::{display_name, name_list, utc};
+use crate::names::{display_name, end_maintenance, name_list, utc};
+use crate::predicates::is_in_maintenance;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::store::Tables;
 use crate::volumes::{advice, records};
@@ -67,7 +68,11 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     let recovery =
         recovery_advice(tables, tables.protections().filter(|record| record.home == Some(node.id)).collect());
     let demote = if node.manager.is_some() { "demote it and " } else { "" };
-    let mut fix = check_daemon(name) + &recovery;
+    let mut fix = check_daemon(name);
+    if is_in_maintenance(node) {
+        fix += &format!(" It is in maintenance, so its tasks with local data wait for it; {}.", end_maintenance(node));
+    }
+    fix += &recovery;
     fix += &format!(" If it is gone for good, {demote}run `shoal node rm {}`.", node.id);
     let lost = [node.id].into();
     let mut data = advice::volume_list(tables, &records::service_data_on(tables, &lost));
@@ -80,7 +85,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     finding.problem.since = status.since;
     // The node had been silent for this long when it was marked.
     finding.delay = finding.delay.saturating_sub(heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
-    if status.departure.is_some() {
+    if status.departure.is_some() || is_in_maintenance(node) {
         finding.expected_until = status.since + PLANNED_ABSENCE;
     }
     if is_retired(node) {
@@ -106,8 +111,8 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
         let title = format!("Node {name} is short of {}", lacking.join(" and "));
         check.add(Rule::NodePressure, &title, "Its processes are waiting, so the scheduler prefers other nodes.", fix);
     }
-    // During a drain, the message also has the progress.
-    if !node.status.message.is_empty() && node.spec.availability != Availability::Drain {
+    // During a drain or maintenance, the message also has the progress.
+    if !node.status.message.is_empty() && node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
         let fix = "Run `shoal doctor` on that host for a full check.";
         check.add(Rule::NodeFault, &format!("Node {name} reports a fault"), &node.status.message, fix);
     }

@@ -1,7 +1,7 @@
 //! Reconciles a global service to one task on every eligible node.
 
 use shoal_collections::SortedSet;
-use shoal_proto::model::{Availability, NodeState, Service, TaskState, UpdateState};
+use shoal_proto::model::{NodeState, Service, TaskState, UpdateState};
 
 use super::replicated::remove_all;
 use super::restart_policy::is_finished;
@@ -41,8 +41,8 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
             waiting.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
             continue;
         }
-        if node.spec.availability != Availability::Active {
-            // A paused node keeps its tasks but gets no new ones.
+        if !accepts_tasks(node) {
+            // A node that is paused or in maintenance keeps its tasks but gets no new ones.
             let waiting = live.filter(|task| task.status.state < TaskState::Assigned);
             waiting.for_each(|task| plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown }));
             continue;

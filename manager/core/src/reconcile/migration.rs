@@ -1,18 +1,20 @@
 //! Migrates running tasks start-first: a replacement starts on another node, and the original stops once the
 //! replacement is running.
 //!
-//! This is how tasks leave a drained node, or a node that `scheduler::rebalance` has found a better alternative to. A
-//! service migrates as many slots at once as its update parallelism allows. If the replacement cannot be scheduled, the
-//! original keeps running, because stopping it before its host stops would gain nothing. The replacement's status gives
-//! the reason, and the node's status lists the remaining tasks.
+//! This is how tasks leave a drained node, a node in maintenance, or a node that `scheduler::rebalance` has found a better
+//! alternative to. A service migrates as many slots at once as its update parallelism allows. If the replacement cannot be
+//! scheduled, the original keeps running, because stopping it before its host stops would gain nothing. The replacement's
+//! status gives the reason, and the node's status lists the remaining tasks.
 //!
 //! Tasks on an unreachable node are replaced the same way, but all at once: see `unreachable`.
 
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Availability, Node, NodeStatus, Service, ServiceMode, Task, TaskState, Timestamp, UpdateState,
+    Availability, Node, NodeStatus, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp, UpdateState,
 };
+use shoal_syntax::reason::READY_TO_REBOOT;
 
 use super::restart_policy::is_finished;
 use super::scheduler::is_pinned_by_data;
@@ -20,9 +22,12 @@ use super::unreachable::{is_presumed_running, replacement_due, unreachable_since
 use crate::limits::DRAIN_BLOCKED_NAMES;
 use crate::plan::{Plan, Step, backoff};
 use crate::predicates::{
-    exited_on_its_own, initial_desired_state, is_current, is_live, is_lost, may_start_first, update_state,
+    exited_on_its_own, initial_desired_state, is_current, is_in_maintenance, is_live, is_lost, may_start_first,
+    update_state,
 };
+use crate::store::mounts::{data_paths, local_mounts};
 use crate::store::{Slot, Tables, occupies};
+use crate::volumes::records;
 
 /// Plans the migrations of one service, slot by slot.
 pub(super) struct Migrations<'a> {
@@ -105,15 +110,47 @@ impl<'a> Migrations<'a> {
 
 /// Returns whether the task keeps running on its drained node until a replacement runs. That includes a task whose
 /// replacement waits for the data on that node. Other tasks leave a drained node at once: those that are not running yet,
-/// and those that must not run twice.
+/// and those that must not run twice. On a node in maintenance, they stay until its host shuts down.
 pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let is_drained = |node: &Arc<Node>| node.spec.availability == Availability::Drain && !is_lost(tables, task);
-    let starts_first = || task.status.state == TaskState::Running && may_start_first(service, &task.spec);
-    is_live(task)
-        && task.node.and_then(|node| tables.node(node)).is_some_and(is_drained)
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else { return false };
+    let is_running = task.status.state == TaskState::Running;
+    let leaves = if node.spec.availability == Availability::Drain {
+        (is_running && may_start_first(service, &task.spec)) || is_pinned_by_data(tables, service, task)
+    } else {
+        is_running && is_in_maintenance(node) && leaves_before_reboot(tables, service, task)
+    };
+    leaves
+        && is_live(task)
+        && !is_lost(tables, task)
         && matches!(service.spec.mode, ServiceMode::Replicated { .. })
         && tables.move_holding(task).is_none()
-        && (starts_first() || is_pinned_by_data(tables, service, task))
+}
+
+/// Returns whether the task can start elsewhere first, and leaves no data behind.
+fn leaves_before_reboot(tables: &Tables, service: &Service, task: &Task) -> bool {
+    let has_data = service.spec.has_home()
+        || local_mounts(&task.spec).any(|mount| mount.is_writable)
+        || data_paths(&task.spec).next().is_some()
+        || !records::needed_by(tables, task).is_empty();
+    may_start_first(service, &task.spec) && !has_data
+}
+
+/// Keeps the tasks that a reboot must wait for: those that are stopping, and those that another node can take.
+fn retain_leaving(tables: &Tables, tasks: &mut Vec<&Arc<Task>>) {
+    let has_no_room = |task: &Task| {
+        let slot_tasks = tables.slot_tasks((task.service, Slot::of(task)));
+        slot_tasks.last().is_some_and(|next| is_unplaceable(next))
+    };
+    // The service's other slots are queued behind that one.
+    let stuck: SortedSet<ServiceId> = tasks.iter().filter(|task| has_no_room(task)).map(|task| task.service).collect();
+    tasks.retain(|task| {
+        let leaves = tables.service(task.service).is_some_and(|service| leaves_before_reboot(tables, service, task));
+        !is_live(task) || (leaves && !stuck.contains(&task.service))
+    });
+}
+
+fn is_unplaceable(task: &Task) -> bool {
+    is_live(task) && task.status.state < TaskState::Assigned && !task.status.error.is_empty()
 }
 
 /// Returns whether the task's node is unreachable and a replacement may run alongside it.
@@ -126,14 +163,19 @@ pub(crate) fn is_paused(service: &Service) -> bool {
     matches!(update_state(service), Some(UpdateState::Paused | UpdateState::RollbackPaused))
 }
 
-/// Describes the progress of a drain, or returns `None` if the node is not drained.
+/// Describes the progress of a drain or of the preparation for a reboot, or returns `None` if there is neither.
 pub(super) fn drain_status(tables: &Tables, node: &Node) -> Option<String> {
-    if node.spec.availability != Availability::Drain {
+    if node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
         return None;
     }
-    let remaining: Vec<&Arc<Task>> = tables.node_tasks(node.id).filter(|task| occupies(task)).collect();
+    let mut remaining: Vec<&Arc<Task>> = tables.node_tasks(node.id).filter(|task| occupies(task)).collect();
+    let mut finished = NodeStatus::DRAINED;
+    if is_in_maintenance(node) {
+        retain_leaving(tables, &mut remaining);
+        finished = READY_TO_REBOOT;
+    }
     let count = match remaining.len() {
-        0 => return Some(NodeStatus::DRAINED.to_owned()),
+        0 => return Some(finished.to_owned()),
         1 => "draining: 1 task left".to_owned(),
         count => format!("draining: {count} tasks left"),
     };
@@ -154,7 +196,7 @@ fn migration_blocker(tables: &Tables, task: &Task) -> Option<String> {
     }
     let tasks = tables.slot_tasks((task.service, Slot::of(task)));
     let next = tasks.last().filter(|next| next.id != task.id && is_live(task))?;
-    if is_live(next) && next.status.state < TaskState::Assigned && !next.status.error.is_empty() {
+    if is_unplaceable(next) {
         return Some(next.status.error.clone());
     }
     // A task whose desired state is `Ready` is waiting out the restart delay, so also look at the attempt before it.

@@ -8,7 +8,9 @@ use shoal_proto::model::{Cidr, HostRoute, Network, NodeState, Timestamp};
 use super::clock_skew::ClockOffsets;
 use super::migration;
 use super::network_faults::FaultReports;
+use crate::names::end_maintenance;
 use crate::plan::{Plan, Step};
+use crate::predicates::is_in_maintenance;
 use crate::store::Tables;
 
 /// Updates the status messages of all ready nodes.
@@ -20,7 +22,14 @@ pub fn decide(tables: &Tables, reports: &FaultReports, clocks: &ClockOffsets, no
         tables.networks().flat_map(|network| network.subnets().map(move |subnet| (network, subnet))).collect();
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
         let routes = shadowed_route(&subnets, &node.description.routes);
-        let parts = [migration::drain_status(tables, node), faults.remove(&node.id), clocks.remove(&node.id), routes];
+        let maintenance = is_in_maintenance(node).then(|| format!("in maintenance; {}", end_maintenance(node)));
+        let parts = [
+            migration::drain_status(tables, node),
+            maintenance,
+            faults.remove(&node.id),
+            clocks.remove(&node.id),
+            routes,
+        ];
         let message = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");
         if node.status.message != message {
             plan.push(Step::SetNodeMessage { node: node.id, message });

@@ -19,8 +19,9 @@ use crate::limits::{AT_MOST_ONE_POLL, STOP_GRACE, STOP_WAIT_MARGIN};
 use crate::names::node_name;
 use crate::plan::{Plan, Step, backoff};
 use crate::predicates::{
-    awaits_client, confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected, is_live,
-    is_lost, is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, same_spec, stopped_with_owner,
+    awaits_client, confirm_stopped, exited_on_its_own, initial_desired_state, is_current, is_disconnected,
+    is_in_maintenance, is_live, is_lost, is_on_evacuated_node, is_stopped, is_stopping, must_evacuate, same_spec,
+    stopped_with_owner,
 };
 use crate::store::{Slot, Tables};
 
@@ -45,7 +46,10 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
 /// Returns the slots that may need a step: those that have not converged, and those with a task on a node being
 /// evacuated.
 fn slots_to_reconcile(tables: &Tables, service: &Service) -> SortedSet<Slot> {
-    let may_lose_tasks = |node| must_evacuate(tables, node) || is_disconnected(tables, node);
+    let may_lose_tasks = |id| {
+        let will_reboot = tables.node(id).is_some_and(|node| is_in_maintenance(node));
+        will_reboot || must_evacuate(tables, id) || is_disconnected(tables, id)
+    };
     let evacuated = tables.nodes_with(service.id).filter(|(node, _)| may_lose_tasks(*node));
     let displaced = evacuated.flat_map(|(node, _)| tables.node_tasks(node)).filter(|task| task.service == service.id);
     tables.open_slots(service.id).chain(displaced.map(|task| Slot::of(task))).collect()
@@ -129,7 +133,8 @@ impl SlotView<'_> {
     /// rebalancing attempt, or belonged to an update that was rolled back.
     fn is_served_by_earlier_task(&self, index: usize) -> bool {
         let Self { tables, service, .. } = *self;
-        let serves = |task: &Task| is_live(task) && !task.status.state.is_terminal();
+        let serves =
+            |task: &Task| is_live(task) && !task.status.state.is_terminal() && !should_migrate(tables, service, task);
         self.tasks[..index]
             .iter()
             .any(|task| serves(task) && !is_on_evacuated_node(tables, task) && is_current(tables, service, task))

@@ -38,6 +38,7 @@ pub(crate) use conflicts::{capacity_conflict, exclusive_conflict, fits_after};
 pub(crate) use filter_results::evaluate_filters;
 pub(crate) use home::{NoHome, Occasion, can_host, choose_home};
 pub(crate) use move_target::{MoveTargets, check_room};
+pub(crate) use rebalance::is_refilling;
 pub use rebalance::{is_rebalance_enabled, rebalance};
 pub(crate) use spread::label_value;
 pub(crate) use volume_affinity::is_pinned_by_data;

@@ -83,6 +83,10 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         Request::ListProtections { .. } | Request::Protect { .. } => V9,
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
         Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(&spec.labels)),
+        // An older leader would store the label, and start the node's tasks elsewhere without their data.
+        Request::UpdateNode { spec, .. } if label::boolean(&spec.labels, label::MAINTENANCE) == Ok(Some(true)) => {
+            FormatVersion::V15
+        }
         Request::UpdateNode { spec, .. } => for_node(spec),
         Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
             // An older leader would schedule the tasks on nodes that ignore the labels.

@@ -16,7 +16,7 @@ use shoal_syntax::human::counted;
 use super::units::{Cpus, Mebibytes};
 use super::volumes::{ObstacleCause, VolumeObstacle};
 use crate::constraint::{self, Constraint, ConstraintFix};
-use crate::names::{display_name, name_list};
+use crate::names::{display_name, end_maintenance, name_list};
 use crate::predicates::is_assumed_lost;
 
 /// The reason why one filter rejected one node. It borrows its data because it is created for every node in every pass.
@@ -27,6 +27,9 @@ pub(super) enum FilterReason<'a> {
     DaemonAway,
     Paused,
     Drained,
+    Maintenance,
+    /// Down while in maintenance.
+    Rebooting,
     Cpus {
         needed: i64,
         free: i64,
@@ -96,6 +99,7 @@ impl FilterReason<'_> {
     pub(super) fn filter(&self) -> PlacementFilter {
         match self {
             Self::Down | Self::Unreachable | Self::DaemonAway | Self::Paused | Self::Drained => PlacementFilter::Ready,
+            Self::Maintenance | Self::Rebooting => PlacementFilter::Ready,
             Self::Cpus { .. }
             | Self::Memory { .. }
             | Self::Generic { .. }
@@ -110,6 +114,11 @@ impl FilterReason<'_> {
         }
     }
 
+    /// Returns whether the node is expected to take tasks again, so that its data is worth waiting for.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Paused | Self::Unreachable | Self::DaemonAway | Self::Maintenance | Self::Rebooting)
+    }
+
     /// Describes the reason. Nodes with the same description are counted together.
     pub(super) fn detail(&self) -> String {
         match self {
@@ -119,6 +128,8 @@ impl FilterReason<'_> {
             Self::BridgeFull { limit } => format!("the limit of {limit} containers per bridge is reached"),
             Self::Paused => "paused".to_owned(),
             Self::Drained => "drained".to_owned(),
+            Self::Maintenance => "in maintenance".to_owned(),
+            Self::Rebooting => "down for maintenance".to_owned(),
             Self::Cpus { needed, .. } => format!("less than {} free", cpus(*needed)),
             Self::Memory { needed, .. } => format!("less than {} MiB of memory free", needed >> 20),
             Self::Generic { kind, needed, .. } => format!("less than {needed} {kind} free"),
@@ -143,6 +154,7 @@ impl FilterReason<'_> {
             Self::Down | Self::Unreachable | Self::DaemonAway | Self::Paused | Self::Drained => {
                 (active(), self.detail())
             }
+            Self::Maintenance | Self::Rebooting => (active(), self.detail()),
             Self::Cpus { needed, free, all } => (cpus(*needed), format!("{} of {}", Cpus(*free), cpus(*all))),
             Self::Memory { needed, free, all } => {
                 (Mebibytes(*needed).to_string(), format!("{} of {}", Mebibytes(*free), Mebibytes(*all)))
@@ -181,7 +193,7 @@ impl FilterReason<'_> {
     /// Estimates the cost of a fix: the kind of effort, and its amount.
     fn fix_cost(&self, node: &Node) -> (Effort, i64) {
         match self {
-            Self::Paused | Self::Drained => (Effort::Command, 0),
+            Self::Paused | Self::Drained | Self::Maintenance => (Effort::Command, 0),
             Self::Constraint { all, .. } if matches!(constraint::remedy(all, node), ConstraintFix::Label(_)) => {
                 (Effort::Label, 0)
             }
@@ -194,7 +206,7 @@ impl FilterReason<'_> {
             Self::Generic { all, .. } if *all > 0 => (Effort::Spec, 0),
             Self::Constraint { .. } | Self::MaxReplicas { .. } | Self::HostPort { .. } => (Effort::Spec, 0),
             Self::BridgeFull { .. } => (Effort::FreeCapacity, 1),
-            Self::Unreachable | Self::DaemonAway | Self::Down => (Effort::Repair, 0),
+            Self::Unreachable | Self::DaemonAway | Self::Down | Self::Rebooting => (Effort::Repair, 0),
             Self::Volume(obstacle) if obstacle.cause > ObstacleCause::OutsideTopology => (Effort::FreeCapacity, 0),
             Self::Generic { .. }
             | Self::NamedGeneric { .. }
@@ -212,6 +224,7 @@ impl FilterReason<'_> {
         let name = display_name(node);
         match self {
             Self::Paused | Self::Drained => format!("make {name} available: node update --availability active {name}"),
+            Self::Maintenance | Self::Rebooting => format!("wait for {name} to reboot; {}", end_maintenance(node)),
             Self::Constraint { all, .. } => constraint::remedy(all, node).text(node),
             Self::Cpus { needed, all, .. } if needed <= all => format!("free CPUs on {name}, or reserve less"),
             Self::Memory { needed, all, .. } if needed <= all => format!("free memory on {name}, or reserve less"),

@@ -98,7 +98,7 @@ fn is_mismatch(reason: &FilterReason<'_>) -> bool {
 }
 
 fn is_lasting(reason: &FilterReason<'_>) -> bool {
-    !matches!(reason, FilterReason::Paused | FilterReason::Unreachable | FilterReason::DaemonAway)
+    !reason.is_temporary()
 }
 
 /// What a group asks of its home.

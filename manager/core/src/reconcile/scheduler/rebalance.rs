@@ -1,9 +1,10 @@
 //! Rebalances tasks onto nodes that have joined or returned, which would otherwise stay idle.
 //!
-//! Rebalancing is off unless a label enables it. A move must improve the service's spread by a whole task, by placement
-//! preference first and then by node. If the service's spread stays the same, it must improve the overall spread. Tasks
-//! that write to a local volume do not move. A migrating task counts on its destination. Every move therefore makes
-//! progress, and none is undone.
+//! Rebalancing is off unless a label enables it, or a planned reboot has just emptied a node.
+//!
+//! A move must improve the service's spread by a whole task, by placement preference first and then by node. If the
+//! service's spread stays the same, it must improve the overall spread. Tasks that write to a local volume do not move. A
+//! migrating task counts on its destination. Every move therefore makes progress, and none is undone.
 
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     MountKind, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState,
 };
-use shoal_syntax::label::REBALANCE;
+use shoal_syntax::label::{REBALANCE, REBOOT_FROM};
 
 use super::candidate::Candidate;
 use super::filter::first_rejection;
@@ -20,7 +21,8 @@ use super::spread::{has_spread_label, label_value};
 use crate::limits::{REBALANCE_COOLDOWN, REBALANCED_AT_ONCE};
 use crate::plan::{Plan, Step, backoff};
 use crate::predicates::{
-    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_live, may_start_first, update_state,
+    accepts_tasks, exited_on_its_own, is_current, is_disconnected, is_in_maintenance, is_live, may_start_first,
+    update_state,
 };
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::unreachable::is_presumed_running;
@@ -31,16 +33,30 @@ use crate::volumes::records;
 /// Returns whether rebalancing is enabled for the service. The service's label overrides the swarm's.
 #[must_use]
 pub fn is_rebalance_enabled(tables: &Tables, service: &Service) -> bool {
+    chosen_setting(tables, service).unwrap_or(false)
+}
+
+fn chosen_setting(tables: &Tables, service: &Service) -> Option<bool> {
     let swarm_label = || tables.cluster().and_then(|cluster| cluster.spec.labels.get(REBALANCE));
-    service.spec.labels.get(REBALANCE).or_else(swarm_label).is_some_and(|value| value == "true")
+    service.spec.labels.get(REBALANCE).or_else(swarm_label).map(|value| value == "true")
+}
+
+/// Returns whether `node reboot` is waiting for tasks to return to its nodes, with none of them in maintenance.
+pub(crate) fn is_refilling(tables: &Tables) -> bool {
+    tables.nodes().any(|node| has_rebooted(node)) && !tables.nodes().any(|node| is_in_maintenance(node))
+}
+
+fn has_rebooted(node: &Node) -> bool {
+    node.spec.labels.contains_key(REBOOT_FROM)
 }
 
 /// Starts rebalancing moves, at most one per service.
 #[must_use]
 pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
+    let default = is_refilling(tables);
     let services: Vec<&Arc<Service>> =
-        tables.services().filter(|service| is_rebalance_enabled(tables, service)).collect();
+        tables.services().filter(|service| chosen_setting(tables, service).unwrap_or(default)).collect();
     if services.is_empty() {
         return plan;
     }
@@ -147,7 +163,7 @@ pub(super) fn rebalance_source(tables: &Tables, next: &Task) -> Option<NodeId> {
     if !has_spread_label(&next.spec.placement.preferences) {
         return None;
     }
-    let service = tables.service(next.service).filter(|service| is_rebalance_enabled(tables, service))?;
+    let service = tables.service(next.service)?;
     let tasks = tables.slot_tasks((service.id, Slot::of(next)));
     let moves = |task: &&&Arc<Task>| {
         is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task)
@@ -167,8 +183,10 @@ fn better_node(
     (scores, nodes): (&[SpreadScore], &[Candidate<'_>]),
     now: Timestamp,
 ) -> Option<usize> {
-    let is_settled =
-        |node: &Node| node.status.state == NodeState::Ready && now.since(node.status.since) >= REBALANCE_COOLDOWN;
+    let is_settled = |node: &Node| {
+        let is_steady = now.since(node.status.since) >= REBALANCE_COOLDOWN || has_rebooted(node);
+        node.status.state == NodeState::Ready && is_steady
+    };
     let fits = |index: &usize| {
         let node = &nodes[*index];
         is_settled(node.node) && node.has_few_failures() && first_rejection(task, node).is_none()

@@ -3,6 +3,8 @@
 //! A task goes to the node that has the volumes which its slot has written. If the slot has none, it goes to a copy that
 //! no service uses. `shoal.wait-for-volumes` says whether it waits if that node cannot take it. A service with a
 //! home runs only there. A move that holds the slot overrides this: the task may run only on the move's home, even if that is drained.
+//!
+//! A task always waits for its data on a node in maintenance, and starts there as soon as the node is back.
 
 use std::sync::Arc;
 
@@ -14,13 +16,15 @@ use shoal_proto::model::{
 use shoal_syntax::label::STANDBY;
 
 use super::candidate::Candidate;
-use super::filter::{first_rejection, rejections};
+use super::filter::rejections;
 use super::filter_reasons::FilterReason;
 use crate::constraint::satisfies_all;
 use crate::limits::VOLUME_RECORDS_MAX;
 use crate::names::{display_name, node_name, task_name};
-use crate::predicates::{ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_live, is_stopped, may_start_first};
-use crate::store::mounts::{has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
+use crate::predicates::{
+    ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_in_maintenance, is_live, is_stopped, may_start_first,
+};
+use crate::store::mounts::{data_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
 use crate::volumes::advice::{self, give_up_home};
 use crate::volumes::evidence::Evidence;
@@ -77,7 +81,7 @@ impl<'a> VolumeAffinity<'a> {
         if let Some(switch) = switch_of(tables, &task.service_name, task.slot).filter(|switch| switch.stops_slot()) {
             return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
         }
-        let has_binds = || home_of_binds(tables, task).or_else(|| earlier_home(tables, task)).is_some();
+        let has_binds = || home_of_binds(tables, task).or_else(|| node_of_paths(tables, task)).is_some();
         if held_by.is_none() && !service.spec.has_home() && !has_local_volumes(&task.spec) && !has_binds() {
             return Self::Anywhere;
         }
@@ -149,7 +153,7 @@ impl<'a> Search<'a, '_> {
             let node = self.tables.node(home).ok_or_else(removed)?;
             return Ok(Some(DataNode::new(node, own, Tie::Binds)));
         }
-        if let Some(node) = earlier_home(self.tables, self.task).and_then(|node| self.tables.node(node))
+        if let Some(node) = node_of_paths(self.tables, self.task).and_then(|node| self.tables.node(node))
             && self.will_fit(node)
         {
             return Ok(Some(DataNode::new(node, own, Tie::Binds)));
@@ -300,7 +304,7 @@ impl<'a> Search<'a, '_> {
         Err(VolumeAffinity::blocked(reason, remedy))
     }
 
-    /// Returns whether the node is neither down nor drained, and has room once the slot's earlier tasks have stopped.
+    /// Returns whether the node is neither lost nor drained, and has room once the slot's earlier tasks have stopped.
     fn will_fit(&self, node: &Node) -> bool {
         let tables = self.tables;
         let mut load = tables.load(node.id);
@@ -311,9 +315,7 @@ impl<'a> Search<'a, '_> {
         }
         let candidate = Candidate { service_tasks, ..Candidate::new(tables, node, Some(&load)) };
         node.spec.availability != Availability::Drain
-            && rejections(self.task, &candidate).all(|reason| {
-                matches!(reason, FilterReason::Paused | FilterReason::Unreachable | FilterReason::DaemonAway)
-            })
+            && rejections(self.task, &candidate).all(|reason| reason.is_temporary())
     }
 
     /// Returns the slot's other tasks on the node, and those of removed services that use its data.
@@ -390,7 +392,8 @@ impl<'a> Search<'a, '_> {
             return Err(VolumeAffinity::blocked(reason, SEE_MOVES));
         }
         if let Some(earlier) = self.earlier_tasks(found.node.id).find(|earlier| self.must_wait_for(earlier)) {
-            let is_worth_waiting = accepts_tasks(found.node) && (!is_live(earlier) || self.will_fit(found.node));
+            let may_start_there = accepts_tasks(found.node) || is_in_maintenance(found.node);
+            let is_worth_waiting = may_start_there && (!is_live(earlier) || self.will_fit(found.node));
             if is_worth_waiting {
                 let reason = format!("{}: waiting for task {} to stop", found.location(tables, &mounted), earlier.id);
                 return Err(VolumeAffinity::blocked(reason, ""));
@@ -440,6 +443,13 @@ impl<'a> Search<'a, '_> {
 
 const SEE_MOVES: &str = "see shoal move ls";
 
+/// Returns the node on which the slot has written to host paths, if that was its home or is in maintenance.
+fn node_of_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
+    data_paths(&task.spec).next()?;
+    let last = records::last_started(tables, (task.service, Slot::of(task))).and_then(|last| tables.node(last.node?));
+    earlier_home(tables, task).or(last.filter(|node| is_in_maintenance(node)).map(|node| node.id))
+}
+
 fn is_on_one_node(copies: &Records) -> bool {
     copies.windows(2).all(|pair| pair[0].node == pair[1].node)
 }
@@ -477,7 +487,8 @@ impl<'a> DataNode<'a> {
 
     /// Returns whether the task goes to the node despite this rejection. A failed move restarts what it stopped.
     pub(super) fn overrides(&self, reason: &FilterReason<'_>) -> bool {
-        self.held_by.is_some() && matches!(reason, FilterReason::Drained | FilterReason::Paused)
+        *reason == FilterReason::Maintenance
+            || (self.held_by.is_some() && matches!(reason, FilterReason::Drained | FilterReason::Paused))
     }
 
     /// Explains why the task is unassigned, once the node has rejected it.
@@ -518,7 +529,7 @@ impl<'a> DataNode<'a> {
         let load = tables.load(self.node.id);
         let candidate = Candidate::new(tables, self.node, Some(&load));
         let move_it = format!("move the task with its data: shoal service move {} NODE", task_name(task));
-        let rejection = first_rejection(task, &candidate);
+        let rejection = rejections(task, &candidate).find(|reason| *reason != FilterReason::Maintenance);
         if matches!(rejection, Some(FilterReason::Down))
             && let Some(remedy) = advice::remedy(tables, task)
         {
@@ -530,6 +541,7 @@ impl<'a> DataNode<'a> {
             Tie::Binds => true,
         };
         match rejection {
+            Some(reason @ FilterReason::Rebooting) => reason.remedy(self.node),
             Some(FilterReason::Down) if !can_move && is_assumed_lost(self.node) => {
                 "back up the data, or use shared storage".to_owned()
             }
