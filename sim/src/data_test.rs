@@ -9,6 +9,7 @@ mod group_backups;
 mod group_moves;
 mod groups;
 mod last_copy;
+mod maintenance;
 mod moves;
 mod placement;
 mod project;

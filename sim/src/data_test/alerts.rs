@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{AlertRequest, SilenceScope};
 
+use super::maintenance::begin_maintenance;
 use super::swarm::{Fault, MANAGERS};
 use crate::network::HostId;
 use harness::{Harness, OPS, SHOP, hostname, pinned, service, slow};
@@ -179,6 +180,23 @@ fn planned_work_sends_nothing() {
     it.finish_release("shop_app");
     it.settle();
     assert!(it.receiver.messages.is_empty(), "{:#?}", it.receiver.messages);
+}
+
+#[test]
+fn maintenance_sends_nothing_until_its_host_is_overdue() {
+    let mut it = Harness::new(6);
+    it.deploy([pinned("shop_db", WORKER), service("shop_web", 5)]);
+    begin_maintenance(&mut it.swarm, WORKER);
+    // A command such as the distribution's upgrade runs first, and the host does not announce its shutdown.
+    it.run_for(seconds(400));
+    it.power_off(WORKER);
+    it.run_for(seconds(14 * 60));
+    assert_eq!(it.receiver.transcript(OPS), NOTHING);
+    assert_eq!(it.receiver.transcript(SHOP), NOTHING);
+    it.await_message();
+    assert_eq!(it.receiver.transcript(OPS), [format!("node_down {}", hostname(WORKER))]);
+    let mut records = it.swarm.tables().unwrap().problem_records();
+    assert!(records.any(|record| record.problem.fix.contains("--label-rm shoal.maintenance h3")));
 }
 
 #[test]

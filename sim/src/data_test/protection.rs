@@ -13,7 +13,7 @@ use crate::network::HostId;
 use crate::rng::SimRng;
 
 pub(super) const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
-const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
+pub(super) const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
 pub(super) const BACKUPS: &[(&str, &str)] =
     &[("shoal.backup.to", "rest:http://backups/db"), ("shoal.backup.secret", "keys")];
 const FAILOVER: ProtectionRequest = ProtectionRequest::Failover { is_forced: false };

@@ -199,6 +199,12 @@ impl Swarm {
 
     /// Forms a swarm whose nodes report this format version.
     pub(super) fn form(seed: u64, format_version: FormatVersion, case: &str) -> Self {
+        Self::form_with(seed, format_version, HOSTS, case)
+    }
+
+    /// Forms a swarm of this many hosts, of which the first are managers.
+    pub(super) fn form_with(seed: u64, format_version: FormatVersion, size: usize, case: &str) -> Self {
+        let managers = MANAGERS.min(size);
         let mut rng = SimRng::new(seed);
         let host = |number| {
             let description = NodeDescription {
@@ -210,11 +216,11 @@ impl Swarm {
             };
             Host::new(HostId(number), NodeId::from_random(rng.wide_bits()), description, (0, 0))
         };
-        let hosts = (0..HOSTS).map(host).collect();
+        let hosts = (0..size).map(host).collect();
         let world = World::new(WorldParts {
             scenario: Observer::default(),
             hosts,
-            initial_managers: MANAGERS,
+            initial_managers: managers,
             latencies: Latencies { ignores_stop: 0, ..Latencies::FAST },
             eager: seed.is_multiple_of(2),
             rng,
@@ -238,7 +244,7 @@ impl Swarm {
         };
         swarm.run_until("the swarm forms", |tables| {
             let ready = tables.nodes().filter(|node| node.status.state == NodeState::Ready);
-            tables.members().len() == MANAGERS && ready.count() == HOSTS
+            tables.members().len() == managers && ready.count() == size
         });
         swarm.run_for(Duration::from_secs(1));
         swarm

@@ -1,0 +1,207 @@
+//! Planned reboots, in the steps of `shoal node reboot`.
+
+use shoal_manager_core::store::Tables;
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    ControlError, ControlReply, ControlRequest, HOME, Mount, MountKind, NodeState, ServiceMode, ServiceSpec, TaskState,
+};
+use shoal_worker_core::Input;
+
+use super::protection::{AUTOMATIC, labelled, record, seconds, start};
+use super::swarm::{HOSTS, MANAGERS, Swarm, seeds, service, waiting};
+use crate::network::HostId;
+
+const MAINTENANCE: &str = "shoal.maintenance";
+const REBOOT_FROM: &str = "shoal.reboot-from";
+const READY_TO_REBOOT: &str = "ready to reboot";
+
+fn set_label(swarm: &mut Swarm, host: HostId, key: &str, value: Option<&str>) -> Result<ControlReply, ControlError> {
+    // The node's status may still be changing, which would outdate its version.
+    swarm.run_for(seconds(2));
+    swarm.run_until("there is a leader", |_| true);
+    let node = swarm.tables().unwrap().node(swarm.world.hosts[host.0].node).unwrap().clone();
+    let mut spec = node.spec.clone();
+    match value {
+        Some(value) => spec.labels.insert(key.to_owned(), value.to_owned()),
+        None => spec.labels.remove(key),
+    };
+    swarm.request(ControlRequest::UpdateNode { node: node.id, version: node.meta.version, spec })
+}
+
+fn message(swarm: &Swarm, host: HostId) -> Option<&str> {
+    Some(&swarm.tables()?.node(swarm.world.hosts[host.0].node)?.status.message)
+}
+
+fn is_ready_to_reboot(swarm: &Swarm, host: HostId) -> bool {
+    message(swarm, host).is_some_and(|message| message.starts_with(READY_TO_REBOOT))
+}
+
+pub(super) fn begin_maintenance(swarm: &mut Swarm, host: HostId) {
+    set_label(swarm, host, MAINTENANCE, Some("true")).unwrap();
+    swarm.run_while("the node is ready to reboot", |swarm| !is_ready_to_reboot(swarm, host));
+}
+
+fn shut_down(swarm: &mut Swarm, host: HostId) {
+    swarm.world.feed_agent(host, Input::HostShutdown);
+    swarm.run_while("the tasks have stopped", |swarm| {
+        swarm.world.hosts[host.0].agent.as_ref().is_some_and(|it| !it.core.is_shut_down() || it.saving.is_some())
+    });
+    swarm.world.kill_daemon(host, true);
+}
+
+fn boot_and_end(swarm: &mut Swarm, host: HostId) {
+    swarm.world.boot(host);
+    swarm.run_for(seconds(5));
+    swarm.run_until("the nodes are ready", |tables| tables.nodes().all(|node| node.status.state == NodeState::Ready));
+    set_label(swarm, host, MAINTENANCE, None).unwrap();
+}
+
+fn web(replicas: u64) -> ServiceSpec {
+    let mode = ServiceMode::Replicated { replicas };
+    let mut spec = ServiceSpec { name: "web".to_owned(), mode, ..ServiceSpec::default() };
+    spec.task.container.image = "registry.example/web:1".to_owned();
+    spec
+}
+
+fn deploy(swarm: &mut Swarm, spec: ServiceSpec) {
+    swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }).unwrap();
+    swarm.run_for(seconds(1));
+    swarm.run_until("the tasks run", is_settled);
+}
+
+fn is_settled(tables: &Tables) -> bool {
+    tables.tasks().all(|task| task.status.state == TaskState::Running || task.status.state.is_terminal())
+}
+
+/// Returns the host of each running container.
+fn containers(swarm: &Swarm) -> Vec<HostId> {
+    swarm.world.hosts.iter().flat_map(|host| host.kernel.running().map(|_| host.id)).collect()
+}
+
+#[test]
+fn a_database_keeps_its_data_and_its_node_whatever_its_labels_say() {
+    let mut group = waiting("false");
+    group.labels.insert(HOME.to_owned(), "true".to_owned());
+    let mut binds = service("data");
+    let kind = MountKind::Bind { source: "/srv/db".to_owned(), options: Default::default() };
+    binds.task.container.mounts = vec![Mount::new(kind, "/data")];
+    let cases = [("no label", service("data")), ("false", waiting("false")), ("group", group), ("bind mount", binds)];
+    for (case, spec) in cases {
+        for seed in seeds("0..2") {
+            let mut swarm = Swarm::new(seed, Some(spec.clone()), case);
+            let home = containers(&swarm)[0];
+            begin_maintenance(&mut swarm, home);
+            assert_eq!(containers(&swarm), [home], "{}", swarm.case);
+            if seed % 2 == 0 {
+                shut_down(&mut swarm, home);
+            } else {
+                swarm.world.kill_daemon(home, true);
+            }
+            let leader = swarm.world.leader().unwrap();
+            swarm.world.kill_daemon(leader, false);
+            swarm.run_for(seconds(10));
+            swarm.world.boot(leader);
+            swarm.run_for(seconds(20));
+            assert_eq!(containers(&swarm), [], "{}", swarm.case);
+            assert!(swarm.explain().contains("--label-rm shoal.maintenance"), "{}", swarm.explain());
+            boot_and_end(&mut swarm, home);
+            swarm.run_for(seconds(10));
+            assert_eq!(containers(&swarm), [home], "{}", swarm.case);
+        }
+    }
+}
+
+#[test]
+fn a_database_restarts_in_place_during_maintenance_and_an_update_adds_no_second_writer() {
+    let mut swarm = Swarm::new(0, Some(service("data")), "restart");
+    let home = swarm.writers()[0];
+    begin_maintenance(&mut swarm, home);
+    swarm.fail_containers(home);
+    swarm.expect_writers(&[home]);
+    swarm.update(|spec| spec.task.container.args = vec!["new".to_owned()]);
+    swarm.run_for(seconds(10));
+    assert_eq!(swarm.writers(), [home]);
+    shut_down(&mut swarm, home);
+    boot_and_end(&mut swarm, home);
+    swarm.run_while("the update runs", |swarm| swarm.world.scenario.starts.last().unwrap().2 != "db new");
+    assert_eq!(swarm.writers(), [home]);
+}
+
+#[test]
+fn a_standby_takes_over_only_when_the_maintenance_is_ended() {
+    let mut swarm = start(0, labelled(AUTOMATIC), "standby");
+    let home = swarm.writers()[0];
+    begin_maintenance(&mut swarm, home);
+    shut_down(&mut swarm, home);
+    swarm.run_for(seconds(40));
+    assert_eq!(swarm.writers(), []);
+    boot_and_end(&mut swarm, home);
+    swarm.expect_writers(&[home]);
+    assert_eq!(swarm.losses, 0);
+
+    swarm.run_for(seconds(5));
+    begin_maintenance(&mut swarm, home);
+    shut_down(&mut swarm, home);
+    swarm.run_for(seconds(20));
+    assert!(record(&swarm).unwrap().switch.is_none());
+    set_label(&mut swarm, home, MAINTENANCE, None).unwrap();
+    swarm.expect_writers(&[HostId(2 * MANAGERS + 1 - home.0)]);
+}
+
+#[test]
+fn stateless_tasks_keep_their_count_while_every_host_reboots_and_then_spread_again() {
+    for seed in seeds("0..2") {
+        let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "all hosts");
+        deploy(&mut swarm, web(HOSTS as u64));
+        let keeps_count = |swarm: &Swarm| assert!(containers(swarm).len() >= HOSTS, "{}", swarm.case);
+        for host in (0..HOSTS).map(HostId) {
+            set_label(&mut swarm, host, MAINTENANCE, Some("true")).unwrap();
+            swarm.run_while("the node is ready to reboot", |swarm| {
+                keeps_count(swarm);
+                !is_ready_to_reboot(swarm, host)
+            });
+            assert!(!containers(&swarm).contains(&host), "{}", swarm.case);
+            set_label(&mut swarm, host, REBOOT_FROM, Some("boot")).unwrap();
+            shut_down(&mut swarm, host);
+            let until = swarm.world.now() + seconds(8);
+            swarm.run_while("the host boots", |swarm| {
+                keeps_count(swarm);
+                swarm.world.now() < until
+            });
+            boot_and_end(&mut swarm, host);
+        }
+        swarm.run_while("each host has a task", |swarm| {
+            keeps_count(swarm);
+            containers(swarm) != Vec::from_iter((0..HOSTS).map(HostId))
+        });
+    }
+}
+
+#[test]
+fn a_swarm_of_one_node_keeps_its_tasks_until_the_shutdown_and_starts_them_again() {
+    let mut swarm = Swarm::form_with(0, FormatVersion::CURRENT, 1, "one node");
+    let host = HostId(0);
+    let mut database = service("data");
+    database.task.placement.constraints.clear();
+    let global = ServiceSpec { name: "agent".to_owned(), mode: ServiceMode::Global, ..web(1) };
+    for spec in [database, web(3), global] {
+        deploy(&mut swarm, spec);
+    }
+    begin_maintenance(&mut swarm, host);
+    assert_eq!(containers(&swarm).len(), 5);
+    assert!(message(&swarm, host).unwrap().contains("`shoal node update --label-rm shoal.maintenance h0`"));
+    shut_down(&mut swarm, host);
+    boot_and_end(&mut swarm, host);
+    swarm.run_for(seconds(10));
+    assert_eq!(containers(&swarm).len(), 5);
+    assert!(is_settled(swarm.tables().unwrap()));
+    assert_eq!(message(&swarm, host), Some(""));
+}
+
+#[test]
+fn maintenance_needs_current_managers_and_other_values_of_its_label_do_not() {
+    let mut swarm = Swarm::form(0, FormatVersion::V14, "older managers");
+    let error = set_label(&mut swarm, HostId(0), MAINTENANCE, Some("true")).unwrap_err();
+    assert!(error.message.contains("requires format version 15"), "{error:?}");
+    set_label(&mut swarm, HostId(0), MAINTENANCE, Some("on Mondays")).unwrap();
+}
