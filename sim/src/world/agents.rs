@@ -114,6 +114,7 @@ impl<S: Scenario> World<S> {
                 Action::CancelDataJob(id) => self.hosts[host.0].cancel_data_job(id),
                 Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
+                Action::SetFloating { .. } => {}
                 Action::Resync => self.end_session(host, None),
                 Action::ArmTimer { at } => {
                     let host_state = &mut self.hosts[host.0];

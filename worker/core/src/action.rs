@@ -6,16 +6,17 @@
 //! result.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    AssignmentSet, AttachmentId, AttachmentSpec, DataJobAssignment, DataJobId, DataJobReports, HostAttachment,
-    ImageGrant, ImagePeer, ImageReport, Labels, MoveId, MoveReports, NetworkAssignment, NetworkAttachment, NetworkId,
-    NodeId, PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision, SensitiveBytes, ServiceSet, Task,
-    TaskId, TaskReport, TaskStatus, Timestamp, Verification,
+    AssignmentSet, AttachmentId, AttachmentSpec, DataJobAssignment, DataJobId, DataJobReports, FloatingRole,
+    HostAttachment, ImageGrant, ImagePeer, ImageReport, Labels, MoveId, MoveReports, NetworkAssignment,
+    NetworkAttachment, NetworkId, NodeId, PathFaults, Peers, PortConfig, ProbedHost, PullCredentials, Revision,
+    SensitiveBytes, ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp, Verification,
 };
 
 /// Identifies a pull, to match its result to its action.
@@ -70,6 +71,12 @@ pub enum Action {
     },
     /// Set the backends of published ports, DNS names and virtual IPs. Result: `ServicesSet` or `ServicesFailed`.
     SetServices(Arc<ServiceSet>),
+    /// Set the complete list of this host's floating addresses. The shell retries by itself, so there is no result.
+    SetFloating {
+        roles: SortedMap<IpAddr, FloatingRole>,
+        /// Those that it announces to its neighbours.
+        announced: SortedSet<IpAddr>,
+    },
     /// Probe these hosts periodically for reachability and path MTU. Result: `PathFaults`, whenever the faults change.
     Probe {
         /// The network to probe on. Without one, incoming probes are not answered either.
@@ -276,6 +283,7 @@ impl fmt::Display for Action {
             }
             Self::Applied { revision } => write!(out, "applied {}", revision.0),
             Self::Probe { hosts, .. } => write!(out, "probe {}", Hosts(hosts.keys())),
+            Self::SetFloating { roles, announced } => write!(out, "set floating {roles:?}, announcing {announced:?}"),
             Self::Verify { number } => write!(out, "verify {number}"),
             Self::ReportVerification(Verification { number, outcome, .. }) => match outcome {
                 Ok(differences) => write!(out, "report verification {number}: {} differences", differences.len()),

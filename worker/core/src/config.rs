@@ -56,6 +56,10 @@ pub struct CoreLimits {
     pub source_notice: Duration,
     /// How long a pull may make no progress before it is reported as stalled.
     pub pull_stall: Duration,
+    /// How long a host shutdown waits for the leader to move a floating address.
+    pub handover_start: Duration,
+    /// How long it waits in all, once the handover has begun.
+    pub handover_max: Duration,
 }
 
 impl Default for CoreLimits {
@@ -87,6 +91,10 @@ impl Default for CoreLimits {
             source_notice: Duration::from_secs(1),
             // Long enough to unpack a large layer, and short enough for the nodes that wait for this one.
             pull_stall: Duration::from_secs(30),
+            // Outlasts an election. There may be no leader, or no other node to take the address.
+            handover_start: Duration::from_secs(3),
+            // The leader ends a handover much sooner, unless the floating command is slow.
+            handover_max: Duration::from_secs(20),
         }
     }
 }

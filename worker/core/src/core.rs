@@ -27,6 +27,7 @@ use shoal_proto::model::{
 use crate::attachments::Attachments;
 use crate::data_jobs::DataJobs;
 use crate::datapath::{DataPath, NetworkOutcome};
+use crate::floating::Floating;
 use crate::images::Images;
 use crate::lease::Lease;
 use crate::moves::Moves;
@@ -64,6 +65,7 @@ pub struct WorkerCore {
     joiners: SortedSet<TaskId>,
     images: Images,
     datapath: DataPath,
+    floating: Floating,
     peer_health: PeerHealth,
     attachments: Attachments,
     lease: Lease,
@@ -95,6 +97,7 @@ impl WorkerCore {
             joiners: SortedSet::new(),
             images: Images::default(),
             datapath: DataPath::default(),
+            floating: Floating::default(),
             peer_health: PeerHealth::default(),
             attachments: Attachments::default(),
             lease: Lease::default(),
@@ -127,6 +130,7 @@ impl WorkerCore {
             self.step_moves(&mut out);
             self.step_data_jobs(&mut out);
             self.step_datapath(&mut out);
+            self.step_floating(&mut out);
         }
         self.emit_reports(&mut out);
         self.arm_timer(&mut out);
@@ -177,13 +181,11 @@ impl WorkerCore {
             }
             Input::LeaderVersion(version) => self.leader_version = Some(version),
             Input::Assignments(diff) => self.assign(diff, out),
-            Input::LeaseRenewed { number } => {
-                out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
-                let waiting = self.tasks.values().filter(|machine| machine.is_leased() || machine.has_standby());
-                out.touched.extend(waiting.map(|machine| machine.id));
-            }
+            Input::LeaseRenewed { number } => self.lease_renewed(number, out),
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
+            Input::FloatingFound(found) => self.floating.adopt(found),
+            Input::FloatingHeard(address) => self.floating.heard(address),
             Input::Adopted(found) => self.adopt(found, out),
             Input::ImageProgress { pull, progress } => self.image_progress(pull, &progress, out),
             Input::ImageReady { pull, image } => self.image_ready(pull, &image, out),
@@ -238,6 +240,7 @@ impl WorkerCore {
         self.applied = None;
         self.attachments.reset_session();
         self.verifier.reset_session();
+        self.floating.reset_session();
         if self.leader_version.take().is_some() {
             self.images.reset_session(out);
         }
@@ -307,6 +310,7 @@ impl WorkerCore {
         self.secrets.apply(is_full, std::mem::take(&mut diff.secrets_and_configs));
         self.moves.assign(self.config.node, is_full, std::mem::take(&mut diff.moves));
         self.data_jobs.assign(is_full, std::mem::take(&mut diff.data_jobs));
+        self.floating.assign(is_full, std::mem::take(&mut diff.floating), self.leader_version);
         if is_full {
             self.routes = None;
         }
@@ -404,6 +408,14 @@ impl WorkerCore {
         }
     }
 
+    fn step_floating(&mut self, out: &mut Outputs) {
+        let limits = &self.config.limits;
+        out.actions.extend(self.floating.step(out.now, self.datapath.has_tried_routes(out.now), limits));
+        if self.floating.needs_confirmation() {
+            out.actions.extend(self.lease.request_renewal(out.now, limits).map(|number| Action::RenewLease { number }));
+        }
+    }
+
     /// Appends the reports, and puts the persist action that they depend on first.
     fn emit_reports(&mut self, out: &mut Outputs) {
         if out.ended_changed {
@@ -427,7 +439,10 @@ impl WorkerCore {
     fn arm_timer(&mut self, out: &mut Outputs) {
         let waits = self.tasks.values().filter_map(|machine| machine.wake).chain(self.moves.wake(out.now));
         let repeat = self.outbox.repeat_at(self.config.limits.report_repeat);
-        let waits = waits.chain(self.images.wake()).chain(self.data_jobs.wake(out.now));
+        let waits = waits
+            .chain(self.images.wake())
+            .chain(self.data_jobs.wake(out.now))
+            .chain(self.floating.handover_deadline());
         let next = waits.chain(self.datapath.wake(out.now)).chain(repeat).chain(self.lease_wake(out.now)).min();
         if next != self.armed {
             self.armed = next;

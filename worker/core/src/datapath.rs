@@ -107,6 +107,12 @@ impl DataPath {
         networks && services.in_progress.is_none() && services.applied.as_ref() == Some(&services.wanted)
     }
 
+    /// Returns whether routes and ports that a leader sent to this process are in effect, or have just failed.
+    pub(crate) fn has_tried_routes(&self, now: Timestamp) -> bool {
+        let services = &self.services;
+        services.applied.as_ref().is_some_and(|set| set.routes.is_some()) || services.retry.wait(now).is_some()
+    }
+
     /// Returns the ingress network and its peers, if it exists.
     pub(crate) fn mesh(&self) -> Option<(NetworkId, &Arc<Peers>)> {
         let is_mesh = |machine: &&NetworkMachine| {

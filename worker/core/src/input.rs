@@ -3,6 +3,8 @@
 //! The state machines decide how to react. Any input may arrive late, twice or never, and the core ignores results that
 //! it is not waiting for. A result identifies the same task or pull as its action.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
@@ -36,6 +38,10 @@ pub enum Input {
     },
     /// The networks that a previous process left in the kernel. Unwanted ones are removed. Sent before `Adopted`.
     NetworksFound(Vec<NetworkId>),
+    /// The floating addresses that a previous process left in the kernel. Sent before `Adopted` and any assignments.
+    FloatingFound(SortedSet<IpAddr>),
+    /// Another host has announced a floating address that this one has.
+    FloatingHeard(IpAddr),
     /// All of this worker's containers that were found at startup. Sent once; no task is touched before it.
     Adopted(Vec<AdoptedContainer>),
     /// A pull has made progress.

@@ -9,6 +9,7 @@
 //! - `images` shares one pull among tasks, `image_search` follows the leader's choice of sources for it, and
 //!   `image_holdings` tells the leader which images this host has.
 //! - `datapath` reconciles networks, peers and published services.
+//! - `floating` decides which floating addresses this host has and announces.
 //! - `peer_health` tracks which other hosts are reachable.
 //! - `attachments` reports standalone containers on swarm networks.
 //! - `secrets` holds secrets and configs and expands the templates in specs.
@@ -30,6 +31,7 @@ mod config;
 mod core;
 mod data_jobs;
 mod datapath;
+mod floating;
 mod image_holdings;
 mod image_search;
 mod images;

@@ -27,10 +27,17 @@ impl WorkerCore {
         }
     }
 
-    /// Returns when the lease next needs attention, or `None` if no task needs it.
+    pub(super) fn lease_renewed(&mut self, number: u64, out: &mut Outputs) {
+        out.actions.extend(self.lease.renewed(number).map(|until| Action::HoldLease { until }));
+        let waiting = self.tasks.values().filter(|machine| machine.is_leased() || machine.has_standby());
+        out.touched.extend(waiting.map(|machine| machine.id));
+        self.floating.leader_confirmed();
+    }
+
+    /// Returns when the lease next needs attention, or `None` if nothing needs it.
     pub(super) fn lease_wake(&self, now: Timestamp) -> Option<Timestamp> {
         let wake = self.lease.wake(now, &self.config.limits)?;
         let is_needed = self.tasks.values().any(|machine| machine.is_leased() && !machine.is_finished());
-        is_needed.then_some(wake)
+        (is_needed || self.floating.needs_confirmation()).then_some(wake)
     }
 }

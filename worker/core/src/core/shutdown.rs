@@ -14,14 +14,16 @@ use crate::task::{ContainerPhase, TaskMachine};
 use crate::{Action, Operation};
 
 impl WorkerCore {
-    /// Returns whether the host is shutting down and no task has a process any more, or is about to get one.
+    /// Returns whether the host is shutting down, no task has a process any more or is about to get one, and no floating
+    /// address is still worth waiting for.
     #[must_use]
     pub fn is_shut_down(&self) -> bool {
         let has_process = |machine: &TaskMachine| {
             matches!(machine.container, ContainerPhase::Running { .. } | ContainerPhase::Created)
                 || machine.operation == Some(Operation::CreateContainer)
         };
-        self.is_shutting_down && self.adopted && !self.tasks.values().any(has_process)
+        let awaits_handover = self.floating.handover_deadline().is_some();
+        self.is_shutting_down && self.adopted && !awaits_handover && !self.tasks.values().any(has_process)
     }
 
     /// Returns the longest stop grace period of the tasks that have not finished. That of a routed task counts twice,
@@ -39,6 +41,7 @@ impl WorkerCore {
     pub(super) fn begin_shutdown(&mut self, out: &mut Outputs) {
         if !self.is_shutting_down {
             self.is_shutting_down = true;
+            self.floating.begin_shutdown(out.now);
             self.announce_shutdown(out);
             out.touched.extend(self.tasks.keys());
         }

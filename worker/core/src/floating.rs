@@ -1,0 +1,118 @@
+//! Decides which floating addresses this host has, and which of them it announces to its neighbours.
+//!
+//! Only a holder with a current session announces. One without keeps its addresses, and yields each when another host
+//! announces it. A session can be dead or with a deposed leader without the node knowing, so a holder that hears another
+//! falls silent until a quorum has confirmed its leader. The rightful holder therefore announces last.
+
+use std::net::IpAddr;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{FloatingRole, Timestamp};
+
+use crate::{Action, CoreLimits};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Floating {
+    roles: SortedMap<IpAddr, FloatingRole>,
+    /// Whether `roles` came from this session's leader.
+    is_current: bool,
+    /// The addresses that another host has announced since the leader was last confirmed.
+    contested: SortedSet<IpAddr>,
+    /// The fields of the last `SetFloating`.
+    applied: SortedMap<IpAddr, FloatingRole>,
+    announced: SortedSet<IpAddr>,
+    /// The addresses that the kernel had at startup, until the first step.
+    found: SortedSet<IpAddr>,
+    shutdown_began: Option<Timestamp>,
+    /// Until when a host shutdown waits for the addresses to move.
+    handover_deadline: Option<Timestamp>,
+}
+
+impl Floating {
+    pub(crate) fn adopt(&mut self, found: SortedSet<IpAddr>) {
+        self.roles = found.iter().map(|address| (*address, FloatingRole::Hold { previous: None })).collect();
+        self.found = found;
+    }
+
+    /// Applies the roles of an assignment diff. There is no `leader` if the node is leaving or was removed.
+    pub(crate) fn assign(
+        &mut self,
+        is_full: bool,
+        roles: SortedMap<IpAddr, Option<FloatingRole>>,
+        leader: Option<FormatVersion>,
+    ) {
+        if leader.is_some_and(|version| version < FormatVersion::V15) {
+            return;
+        }
+        if is_full {
+            self.roles.clear();
+            self.is_current = true;
+        }
+        for (address, role) in roles {
+            match role {
+                Some(role) => self.roles.insert(address, role),
+                None => self.roles.remove(&address),
+            };
+        }
+        self.contested.retain(|address| is_holder(self.roles.get(address)));
+    }
+
+    pub(crate) fn reset_session(&mut self) {
+        self.is_current = false;
+        self.contested.clear();
+    }
+
+    /// Handles another host's announcement.
+    pub(crate) fn heard(&mut self, address: IpAddr) {
+        if !self.is_current {
+            self.roles.remove(&address);
+        } else if is_holder(self.roles.get(&address)) {
+            self.contested.insert(address);
+        }
+    }
+
+    pub(crate) fn needs_confirmation(&self) -> bool {
+        !self.contested.is_empty()
+    }
+
+    pub(crate) fn leader_confirmed(&mut self) {
+        self.contested.clear();
+    }
+
+    pub(crate) fn begin_shutdown(&mut self, now: Timestamp) {
+        self.shutdown_began = Some(now);
+    }
+
+    pub(crate) fn handover_deadline(&self) -> Option<Timestamp> {
+        self.handover_deadline
+    }
+
+    /// Returns the action if anything has changed. The host takes no further address unless it `can_serve`.
+    pub(crate) fn step(&mut self, now: Timestamp, can_serve: bool, limits: &CoreLimits) -> Option<Action> {
+        let found = std::mem::take(&mut self.found);
+        let mut roles = self.roles.clone();
+        roles.retain(|address, role| {
+            self.applied.contains_key(address) || found.contains(address) || (can_serve && is_holder(Some(&*role)))
+        });
+        let may_announce = |address: &IpAddr| self.is_current && !self.contested.contains(address);
+        let held = roles.keys().copied().filter(|address| is_holder(roles.get(address)));
+        let announced: SortedSet<IpAddr> = held.filter(may_announce).collect();
+
+        let is_handing_over = roles.values().any(|role| *role == FloatingRole::HandOver);
+        let wait = if is_handing_over { limits.handover_max } else { limits.handover_start };
+        let deadline = self.shutdown_began.map(|began| began + wait);
+        self.handover_deadline = deadline.filter(|deadline| now < *deadline && !roles.is_empty());
+
+        if found.is_empty() && roles == self.applied && announced == self.announced {
+            return None;
+        }
+        self.applied.clone_from(&roles);
+        self.announced.clone_from(&announced);
+        Some(Action::SetFloating { roles, announced })
+    }
+}
+
+fn is_holder(role: Option<&FloatingRole>) -> bool {
+    matches!(role, Some(FloatingRole::Hold { .. }))
+}
