@@ -212,6 +212,8 @@ table! {
     CONFINED = "shoal.confined", [Service], Shoal, Allowed, 1/10, Text("`true`, and the allowed volumes");
     /// On a volume that stands for an anonymous one. It takes over the anonymous volume of the task before.
     ANONYMOUS = "shoal.anonymous", [Volume], Shoal, Allowed, 13/13, Boolean;
+    /// On a swarm that `swarm create` has made, so that a second run recognizes it.
+    CREATED_WITH = "shoal.created-with", [Swarm], Shoal, Refused, 1/1, List("host names");
     /// On a network that `shoal up` has created: the optional settings that came from the file.
     DECLARED = "shoal.declared", [Network], Shoal, Allowed, 1/1, Text("their names");
     /// On a volume, which gets that image's files when it is created.
@@ -230,6 +232,8 @@ table! {
     PRE_START = "shoal.pre-start", [Service], Shoal, Allowed, 1/1, Text("a digest");
     /// On a node that `node reboot` has yet to finish.
     REBOOT_FROM = "shoal.reboot-from", [Node], Shoal, Refused, 1/1, Text("its boot ID before the reboot");
+    /// On a node that `swarm create` or `node add` has set up.
+    SSH = "shoal.ssh", [Node], Shoal, Refused, 1/1, Text("its destination for `ssh`");
     /// On an earlier version of a rotated secret or config. You cannot set or change it.
     VERSION_OF = "shoal.version-of", [OldVersion], Shoal, Refused, 1/1, Text("its former name");
 }
