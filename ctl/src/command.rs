@@ -17,6 +17,7 @@ use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::explain::{ExplainArgs, explain};
+use crate::hosts;
 use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
 use crate::login::{LoginArgs, LogoutArgs, login, logout};
 use crate::moves::MoveCommand;
@@ -141,6 +142,9 @@ pub(crate) enum Command {
     /// Write the man pages of all commands to a directory
     #[command(hide = true)]
     Man(ManArgs),
+    /// Test the swarm's ports for `swarm create` and `node add`
+    #[command(hide = true)]
+    Probe,
     #[command(flatten)]
     ContainerShortcut(ContainerShortcut),
     /// List containers
@@ -193,6 +197,8 @@ impl Arguments {
             Command::Completion(args) => completion(&args),
             Command::Man(args) => man(args),
             Command::Help { command } => help(&command),
+            Command::Probe => hosts::serve_probes().await,
+            Command::Swarm(SwarmCommand::Create(args)) => hosts::create(args, &self.connection).await,
             Command::Logout(args) => logout(&args, &self.connection.config_dir()),
             Command::Login(args) if args.oidc => crate::login::with_oidc(args, &self.connection).await,
             command => command.run(self.connection.endpoint()?).await,
@@ -284,6 +290,7 @@ impl Command {
             Self::Doctor(args) => doctor(args, client.endpoint().clone()).await,
             Self::Completion(args) => completion(&args),
             Self::Man(args) => man(args),
+            Self::Probe => hosts::serve_probes().await,
             Self::Ps(args) => ContainerCommand::List(args).run(client).await,
             Self::Exec(args) => ContainerCommand::Exec(args).run(client).await,
             Self::Logs(args) => ContainerCommand::Logs(args).run(client).await,

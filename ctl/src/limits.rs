@@ -76,7 +76,7 @@ pub(crate) const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a user's context waits for a manager before it also tries the next. It allows for a lost SYN.
 pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_secs(2);
-/// How long a user's context waits for one of several managers.
+/// How long a context waits for one of several managers, and a command for one of several hosts.
 pub(crate) const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Error output of ssh that is kept for the error message. Its changed-host-key warning is about 1 kB.
 pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
@@ -84,6 +84,22 @@ pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
 pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
 /// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
 pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);
+
+/// The hosts that one command sets up. It keeps about five `ssh` processes for each, and tests every pair.
+pub(crate) const HOSTS_AT_ONCE_MAX: usize = 50;
+/// Logins in progress. By default, a jump host's sshd starts to refuse them at 10.
+pub(crate) const CONCURRENT_LOGINS_MAX: usize = 8;
+/// The open files that are requested for those processes and tests. It is the most that macOS grants.
+pub(crate) const HOST_FILES_MAX: u64 = 10_240;
+/// The output of a script on a host. The longest is a list of routes, or of ports to test.
+pub(crate) const HOST_OUTPUT_BYTES_MAX: u64 = 4 << 20;
+/// The time in which a port must answer a test. It allows for a lost SYN.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const PROBE_RESEND_INTERVAL: Duration = Duration::from_millis(200);
+/// The difference between a host's clock and this machine's that gets a warning. The managers report the same.
+pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
+/// How long a node may take to become ready or change its role. A new manager first receives the swarm's state.
+pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of containers that one command stops, removes or samples at a time. Matches Docker.
 pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;

@@ -17,6 +17,7 @@ mod escape;
 mod explain;
 mod flags;
 mod follow;
+mod hosts;
 mod image;
 mod input;
 mod limits;

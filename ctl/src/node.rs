@@ -12,6 +12,7 @@ mod stats;
 mod volumes;
 
 pub(crate) use command::NodeCommand;
+pub(crate) use drain::wait_for_drain;
 pub(crate) use name::resolve;
 pub(crate) use samples::{SampleFlags, Samples};
-pub(crate) use volumes::drain_warning;
+pub(crate) use volumes::{describe as describe_record, drain_warning, fetch_records};

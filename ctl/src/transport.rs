@@ -16,12 +16,12 @@ mod managers;
 mod proxy_variables;
 pub(crate) mod registry_auth;
 pub(crate) mod select;
-mod ssh;
+pub(crate) mod ssh;
 pub(crate) mod stdin;
 pub(crate) mod stream;
 mod tls;
 
 pub(crate) use call::{Call, Filters};
 pub(crate) use client::Client;
-pub(crate) use config::ConfigDir;
+pub(crate) use config::{ConfigDir, SwarmContext};
 pub(crate) use endpoint::Endpoint;

@@ -10,10 +10,13 @@ use super::show::{InspectArgs, TasksArgs, inspect, tasks};
 use super::stats::{NodeStatsArgs, stats};
 use crate::error::Error;
 use crate::flags::ListFlags;
+use crate::hosts::{AddArgs, RetireArgs, add, retire};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
+    /// Install Shoal on hosts over SSH, and join them to the swarm
+    Add(AddArgs),
     /// Demote one or more nodes from manager in the swarm
     Demote(NodesArgs),
     /// Display detailed information on one or more nodes
@@ -25,6 +28,8 @@ pub(crate) enum NodeCommand {
     Promote(NodesArgs),
     /// List tasks running on one or more nodes, defaults to current node
     Ps(TasksArgs),
+    /// Drain, demote and remove a node, and have its host leave the swarm; refuses to abandon data
+    Retire(RetireArgs),
     /// Remove one or more nodes from the swarm
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
@@ -44,11 +49,13 @@ pub(crate) struct NodesArgs {
 impl NodeCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
+            Self::Add(args) => add(args, client).await,
             Self::Demote(args) => change_roles(client, &args.nodes, NodeRole::Worker).await,
             Self::Inspect(args) => inspect(args, client).await,
             Self::Ls(flags) => list(flags, client).await,
             Self::Promote(args) => change_roles(client, &args.nodes, NodeRole::Manager).await,
             Self::Ps(args) => tasks(args, client).await,
+            Self::Retire(args) => retire(args, client).await,
             Self::Rm(args) => remove(args, client).await,
             Self::Stats(args) => stats(args, client).await,
             Self::Update(args) => update(args, client).await,

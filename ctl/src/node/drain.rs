@@ -25,7 +25,7 @@ struct DrainStatus {
 }
 
 /// Polls a node's drain until it completes or is stuck.
-pub(super) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<(), Error> {
+pub(crate) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Drain, Screen::Quiet)?;
     let mut last_message = String::new();
     let mut stuck_since = None;

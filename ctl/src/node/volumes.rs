@@ -8,7 +8,7 @@ use crate::limits::DRAIN_VOLUMES_LISTED_MAX;
 use crate::transport::Client;
 
 /// Returns all records. There are none if the daemon lacks the route (404), or if a manager is too old for it (400).
-pub(super) async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {
+pub(crate) async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {
     match client.get("/shoal/volume-records", action).fetch().await {
         Err(Error::Api { status: 400 | 404, .. }) => Ok(Vec::new()),
         result => result,
@@ -16,7 +16,7 @@ pub(super) async fn fetch_records(client: &Client, action: &'static str) -> Resu
 }
 
 /// Names a record as `VOLUME of TASK`, or as `VOLUME` if it has no user.
-pub(super) fn describe(record: &VolumeRecord) -> String {
+pub(crate) fn describe(record: &VolumeRecord) -> String {
     if record.user.is_empty() { record.name.clone() } else { format!("{} of {}", record.name, record.user) }
 }
 

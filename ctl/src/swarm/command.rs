@@ -12,6 +12,7 @@ use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::hosts::CreateArgs;
 use crate::input::read_hidden;
 use crate::output::console::{note, print, print_line};
 use crate::transport::Client;
@@ -22,6 +23,8 @@ pub(crate) enum SwarmCommand {
     Backup(BackupArgs),
     /// Display and rotate the root CA
     Ca(CaArgs),
+    /// Install Shoal on hosts over SSH, and make a swarm of them
+    Create(CreateArgs),
     /// Initialize a swarm
     Init(InitArgs),
     /// Join a swarm as a node and/or manager
@@ -64,6 +67,7 @@ impl SwarmCommand {
         match self {
             Self::Backup(args) => backup(args, client).await?,
             Self::Ca(args) => ca(args, client).await?,
+            Self::Create(_) => unreachable!("it runs before any daemon is selected"),
             Self::Init(args) => init(args, client).await?,
             Self::Join(args) => join(args, client).await?,
             Self::JoinToken(args) => join_token(args, client).await?,

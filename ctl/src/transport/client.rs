@@ -9,13 +9,14 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
-use shoal_api::types::UserCredentials;
+use shoal_api::types::{SystemInfo, UserCredentials};
 
 use super::call::{Call, RequestBody, header_text};
 use super::endpoint::Endpoint;
 use super::host::Host;
 use crate::error::Error;
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT, SSH_IDLE_WAIT};
+use crate::output::console::note;
 
 /// The sending side of an HTTP connection.
 pub(super) type Connection = SendRequest<RequestBody>;
@@ -32,8 +33,25 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Pings the daemon and negotiates the newest API version that both sides support.
+    /// Connects to the endpoint, or else to another manager that its context names. They are tried in turn, because
+    /// each `ssh` may prompt.
     pub(crate) async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
+        let outcome = Self::ping(endpoint.clone()).await;
+        let (Err(_), Some(context)) = (&outcome, &endpoint.swarm) else { return outcome };
+        for host in context.managers.iter().filter(|host| **host != endpoint.host) {
+            let Ok(client) = Self::ping(Endpoint { host: host.clone(), ..endpoint.clone() }).await else { continue };
+            let info: SystemInfo = client.get("/info", "identify the swarm").fetch().await.unwrap_or_default();
+            // The host may have left, and manage another swarm by now.
+            if info.swarm.cluster.is_some_and(|cluster| cluster.id == context.swarm) {
+                note(&format!("WARNING: the manager at {} is unavailable; using {host}", endpoint.host));
+                return Ok(client);
+            }
+        }
+        outcome
+    }
+
+    /// Pings the daemon and negotiates the newest API version that both sides support.
+    async fn ping(endpoint: Endpoint) -> Result<Self, Error> {
         let mut client = Self { endpoint, version: API_VERSION_MAX, is_user: false, idle: Arc::default() };
         let ping = match Call::unversioned(&client, Method::HEAD, "/_ping", "reach the daemon").buffered().await {
             // A failed ssh login, or a client certificate rejected under TLS 1.3, shows only in the first response.

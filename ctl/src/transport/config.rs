@@ -1,7 +1,7 @@
 //! Docker's client configuration directory: `config.json` and the context store.
 //!
-//! `shoal` writes only the credentials in `config.json`, and a context's list of managers. A file that exists but cannot be read or parsed is an error,
-//! because ignoring it could send a command to the wrong daemon.
+//! `shoal` writes only the credentials in `config.json`, a context's list of managers, and the context of a new swarm. A
+//! file that exists but cannot be read or parsed is an error, because ignoring it could send a command to the wrong daemon.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use shoal_collections::SortedMap;
 use shoal_fs::{AtomicFile, Durability};
 
+use super::host::Host;
 use crate::error::Error;
 use crate::input;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
@@ -39,6 +40,30 @@ pub(super) struct Context {
     /// Holds a newer list of them. `docker context rm` removes it with the context.
     #[serde(skip)]
     pub(super) managers_file: PathBuf,
+    /// The swarm's ID, if `swarm create` has made the context.
+    #[serde(skip)]
+    swarm: Option<String>,
+}
+
+/// A context that reaches a swarm's managers over SSH.
+#[derive(Clone, Debug)]
+pub(crate) struct SwarmContext {
+    pub(crate) name: String,
+    /// The swarm's ID.
+    pub(crate) swarm: String,
+    /// The first is the context's own address, and the only one that `docker` uses.
+    pub(crate) managers: Vec<Host>,
+}
+
+impl Context {
+    /// Returns `None` unless `swarm create` has made the context, and nobody has pointed it elsewhere since.
+    pub(super) fn of_swarm(&self, name: &str) -> Option<SwarmContext> {
+        if self.managers.first() != Some(&self.host) {
+            return None;
+        }
+        let managers = self.managers.iter().filter_map(|address| Host::parse(address).ok()).collect();
+        Some(SwarmContext { name: name.to_owned(), swarm: self.swarm.clone()?, managers })
+    }
 }
 
 impl ConfigDir {
@@ -80,8 +105,7 @@ impl ConfigDir {
             #[serde(rename = "Metadata", default)]
             fields: Value,
         }
-        let id = shoal_syntax::hex::encode(Sha256::digest(name));
-        let path = self.0.join("contexts/meta").join(&id).join("meta.json");
+        let path = self.context_directory("meta", name).join("meta.json");
         let Some(mut metadata) = read_json::<Metadata>(&path)? else { return Ok(None) };
         let Some(endpoint) = metadata.endpoints.remove("docker") else { return Ok(None) };
         let managers_file = path.with_file_name("shoal-managers");
@@ -90,8 +114,42 @@ impl ConfigDir {
             Err(_) => Vec::deserialize(&metadata.fields["ShoalManagers"]).unwrap_or_default(),
         };
         let context: Context = serde_json::from_value(endpoint).map_err(|source| Error::ConfigFile { path, source })?;
-        let tls_dir = self.0.join("contexts/tls").join(id).join("docker");
-        Ok(Some(Context { tls_dir, managers, managers_file, ..context }))
+        let tls_dir = self.context_directory("tls", name).join("docker");
+        let swarm = metadata.fields["ShoalSwarm"].as_str().map(str::to_owned);
+        Ok(Some(Context { tls_dir, managers, managers_file, swarm, ..context }))
+    }
+
+    fn context_directory(&self, store: &str, name: &str) -> PathBuf {
+        self.0.join("contexts").join(store).join(shoal_syntax::hex::encode(Sha256::digest(name)))
+    }
+
+    pub(crate) fn has_context(&self, name: &str) -> bool {
+        !is_missing(&self.context_directory("meta", name).join("meta.json"))
+    }
+
+    pub(crate) fn swarm_context(&self, name: &str) -> Result<Option<SwarmContext>, Error> {
+        Ok(self.context(name)?.and_then(|context| context.of_swarm(name)))
+    }
+
+    pub(crate) fn save_swarm_context(&self, context: &SwarmContext) -> Result<(), Error> {
+        let managers: Vec<String> = context.managers.iter().map(Host::to_string).collect();
+        let meta = json!({
+            "Name": context.name,
+            "Metadata": {"Description": "Shoal swarm", "ShoalSwarm": context.swarm, "ShoalManagers": managers},
+            "Endpoints": {"docker": {"Host": managers.first(), "SkipTLSVerify": false}},
+        });
+        let directory = self.context_directory("meta", &context.name);
+        let path = directory.join("meta.json");
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+        created.and_then(|()| replace(&path, &meta.to_string())).map_err(Error::file("write", &path))
+    }
+
+    /// Does what `docker context use` does.
+    pub(crate) fn select_context(&self, name: &str) -> Result<(), Error> {
+        if self.current_context()?.as_deref() != Some(name) {
+            self.update(|settings| drop(settings.insert("currentContext".to_owned(), name.into())))?;
+        }
+        Ok(())
     }
 }
 

@@ -9,12 +9,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use super::config::ConfigDir;
-use super::host::Host;
+use super::config::{ConfigDir, SwarmContext};
+use super::host::{Host, SshHost};
 use super::managers::Managers;
-use super::ssh::SshStream;
+use super::ssh::{RootShell, SshStream};
 use crate::error::{AddressOrigin, Error, reason};
-use crate::limits::CONNECT_TIMEOUT;
+use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 
 /// A daemon and the settings for talking to it.
 #[derive(Clone, Debug)]
@@ -25,6 +25,10 @@ pub(crate) struct Endpoint {
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// Set only for a context that verifies the daemon with its own CA.
     pub(super) managers: Option<Arc<Managers>>,
+    /// Set only for a context that `swarm create` has made.
+    pub(super) swarm: Option<Arc<SwarmContext>>,
+    /// Set only for the daemon of a host to which the command has already logged in.
+    pub(super) shell: Option<Arc<RootShell>>,
     pub(crate) config: ConfigDir,
 }
 
@@ -34,6 +38,21 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Endpoint {
+    /// Returns the daemon on the shell's host.
+    pub(crate) fn through(shell: RootShell, config: ConfigDir) -> Self {
+        let host = Host::Ssh(shell.host.clone());
+        let shell = Some(Arc::new(shell));
+        Self { host, origin: AddressOrigin::Flag, tls: None, managers: None, swarm: None, shell, config }
+    }
+
+    pub(crate) fn ssh_host(&self) -> Option<&SshHost> {
+        if let Host::Ssh(host) = &self.host { Some(host) } else { None }
+    }
+
+    pub(crate) fn swarm_context(&self) -> Option<&SwarmContext> {
+        self.swarm.as_deref()
+    }
+
     pub(crate) fn is_unix_socket(&self) -> bool {
         matches!(self.host, Host::Unix(_))
     }
@@ -64,7 +83,14 @@ impl Endpoint {
                 let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
                 Ok(Box::new(result.map_err(|error| self.handshake_error(host, &error))?))
             }
-            Host::Ssh(host) => Ok(Box::new(SshStream::open(host).map_err(|source| Error::SshProgram { source })?)),
+            Host::Ssh(host) => {
+                let has_others = self.swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
+                let stream = match &self.shell {
+                    Some(shell) => shell.dial().await,
+                    None => SshStream::open(host, if has_others { MANAGER_TIMEOUT } else { CONNECT_TIMEOUT }),
+                };
+                Ok(Box::new(stream.map_err(|source| Error::SshProgram { source })?))
+            }
         }
     }
 

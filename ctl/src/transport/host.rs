@@ -17,10 +17,10 @@ pub(crate) enum Host {
 /// `ssh://[user@]name[:port][/socket]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SshHost {
-    pub(super) user: Option<String>,
-    pub(super) name: String,
-    pub(super) port: Option<u16>,
-    pub(super) socket: Option<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) name: String,
+    pub(crate) port: Option<u16>,
+    pub(crate) socket: Option<String>,
 }
 
 impl Host {
@@ -54,7 +54,7 @@ impl Host {
 }
 
 impl SshHost {
-    fn parse(text: &str) -> Result<Self, HostError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, HostError> {
         let (login, path) = text.split_at(text.find('/').unwrap_or(text.len()));
         let (user, address) = login.rsplit_once('@').map_or((None, login), |(user, address)| (Some(user), address));
         if user.is_some_and(|user| user.contains(':')) {
@@ -124,7 +124,7 @@ fn authority(address: &str, port: Option<u16>) -> String {
 }
 
 /// Where `shoald` listens by default.
-pub(super) const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
+pub(crate) const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
 /// Docker's port for its API without TLS.
 const TCP_PORT: u16 = 2375;
 

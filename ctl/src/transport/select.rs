@@ -2,7 +2,7 @@
 //!
 //! The first of these wins: `--host` or `--context`, `SHOAL_HOST`, `DOCKER_HOST`, `DOCKER_CONTEXT`, the current context
 //! in `config.json`, the default socket. A daemon that is down is replaced only by another
-//! manager of the same swarm, for a user's context.
+//! manager of the same swarm, for a user's context and for one that `swarm create` has made.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -83,6 +83,7 @@ impl ConnectionFlags {
     fn endpoint_with(&self, adjust: impl FnOnce(&mut TlsSettings)) -> Result<Endpoint, Error> {
         let config = self.config_dir();
         let mut managers = None;
+        let mut swarm = None;
         let (origin, address, tls) = match self.selected_context(&config)? {
             Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
                 let context = config.context(&name)?;
@@ -93,6 +94,7 @@ impl ConnectionFlags {
                         "a context has its own TLS settings: remove the flags, or name the daemon with --host",
                     ));
                 }
+                swarm = context.of_swarm(&name).map(Arc::new);
                 let ca = Some(context.tls_dir.join("ca.pem")).filter(|path| !is_missing(path));
                 let tls = TlsSettings { verify: !context.skip_tls_verify, ca, identity: identity_in(&context.tls_dir) };
                 if tls.verify && tls.ca.is_some() && context.host.starts_with("tcp://") {
@@ -121,7 +123,7 @@ impl ConnectionFlags {
             }
             _ => None,
         };
-        Ok(Endpoint { host, origin, tls, managers, config })
+        Ok(Endpoint { host, origin, tls, managers, swarm, shell: None, config })
     }
 
     /// Returns the name of the selected context, and the setting that selected it.

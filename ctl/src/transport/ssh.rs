@@ -1,22 +1,25 @@
-//! Reaches a remote daemon through the system's `ssh`, which runs `system dial-stdio` on the remote host.
+//! Reaches a remote daemon through the system's `ssh`, which runs `system dial-stdio` on the remote host,
+//! and runs the scripts of the commands that set up hosts.
 //!
 //! Nothing in an address can become an option of `ssh` or a command of the remote shell.
 
+use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::process::Stdio;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
 use super::host::{DEFAULT_SOCKET, SshHost};
-use crate::limits::{CONNECT_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
+use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
 
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
-pub(super) struct SshStream {
+pub(crate) struct SshStream {
     /// `None` after a shutdown.
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
@@ -25,36 +28,90 @@ pub(super) struct SshStream {
 }
 
 impl SshStream {
-    pub(super) fn open(host: &SshHost) -> io::Result<Self> {
-        let mut command = Command::new("ssh");
-        command.args(arguments(host)).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    pub(super) fn open(host: &SshHost, timeout: Duration) -> io::Result<Self> {
+        // A host without `shoal` can relay with `docker`, which must then use shoald's socket instead of its own default.
+        let script = format!(
+            "if command -v shoal >/dev/null; then exec shoal ${{1:+--host \"$1\"}} system dial-stdio; \
+             else exec docker --host \"${{1:-unix://{DEFAULT_SOCKET}}}\" system dial-stdio; fi"
+        );
+        let socket = host.socket.as_ref().map(|path| format!("unix://{path}")).unwrap_or_default();
+        let remote = format!("sh -c {} sh {}", quote(&script), quote(&socket));
+        Self::spawn(command(host, &["-o", &format!("ConnectTimeout={}", timeout.as_secs())], &remote), "ssh")
+    }
+
+    /// `subject` is what has failed if the exit code is not 0.
+    pub(crate) fn spawn(mut command: Command, subject: &'static str) -> io::Result<Self> {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
         let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).ok_or(io::ErrorKind::BrokenPipe)?;
         let stdin = child.stdin.take();
-        Ok(Self { stdin, stdout, exit: Some(Box::pin(wait(child, shoal_spawn::spawn(drain(stderr))))) })
+        Ok(Self { stdin, stdout, exit: Some(Box::pin(wait(child, shoal_spawn::spawn(drain(stderr)), subject))) })
     }
 }
 
-fn arguments(host: &SshHost) -> Vec<String> {
-    let mut arguments = vec!["-o".into(), format!("ConnectTimeout={}", CONNECT_TIMEOUT.as_secs()), "-T".into()];
+/// Returns the `ssh` that has the host's login shell run `remote`.
+pub(crate) fn command(host: &SshHost, options: &[&str], remote: &str) -> Command {
+    let mut command = Command::new("ssh");
+    command.args(options).arg("-T");
     if let Some(user) = &host.user {
-        arguments.extend(["-l".into(), user.clone()]);
+        command.args(["-l", user]);
     }
     if let Some(port) = host.port {
-        arguments.extend(["-p".into(), port.to_string()]);
+        command.args(["-p", &port.to_string()]);
     }
-    // A host without `shoal` can relay with `docker`, which must then use shoald's socket instead of its own default.
-    let script = format!(
-        "if command -v shoal >/dev/null; then exec shoal ${{1:+--host \"$1\"}} system dial-stdio; \
-         else exec docker --host \"${{1:-unix://{DEFAULT_SOCKET}}}\" system dial-stdio; fi"
-    );
-    let socket = host.socket.as_ref().map(|path| format!("unix://{path}")).unwrap_or_default();
-    arguments.extend(["--".into(), host.name.clone(), format!("sh -c {} sh {}", quote(&script), quote(&socket))]);
-    arguments
+    command.args(["--", &host.name, remote]);
+    command
+}
+
+/// Runs scripts as root, through a control master that has logged in to the host.
+#[derive(Clone)]
+pub(crate) struct RootShell {
+    pub(crate) host: SshHost,
+    /// The path of the master's socket.
+    pub(crate) control: String,
+    pub(crate) sudo: Sudo,
+}
+
+#[derive(Clone)]
+pub(crate) enum Sudo {
+    NotNeeded,
+    WithoutPassword,
+    Password(String),
+}
+
+impl RootShell {
+    pub(crate) async fn open(&self, script: &str) -> io::Result<SshStream> {
+        let sudo = match self.sudo {
+            Sudo::NotNeeded => "",
+            Sudo::WithoutPassword => "sudo -n ",
+            // With -k, sudo always reads the password, which therefore never reaches the script.
+            Sudo::Password(_) => "sudo -k -S -p '' ",
+        };
+        // RHEL's sudo leaves /usr/local out of the path.
+        let script = format!("PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; {script}");
+        let timeout = format!("ConnectTimeout={}", MANAGER_TIMEOUT.as_secs());
+        let options = ["-S", &self.control, "-o", "ControlMaster=no", "-o", "BatchMode=yes", "-o", &timeout];
+        let command = command(&self.host, &options, &format!("{sudo}sh -ec {}", quote(&script)));
+        let mut stream = SshStream::spawn(command, "the command")?;
+        if let Sudo::Password(password) = &self.sudo {
+            stream.write_all(format!("{password}\n").as_bytes()).await?;
+        }
+        Ok(stream)
+    }
+
+    pub(super) async fn dial(&self) -> io::Result<SshStream> {
+        self.open(&format!("exec shoal --host unix://{DEFAULT_SOCKET} system dial-stdio")).await
+    }
+}
+
+impl fmt::Debug for RootShell {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("RootShell").field("host", &self.host).finish_non_exhaustive()
+    }
 }
 
 /// Quotes a word for the remote login shell. Backslashes go outside the quotes because fish interprets them inside.
-fn quote(word: &str) -> String {
+pub(crate) fn quote(word: &str) -> String {
     let quoted = |character| match character {
         '\'' | '\\' => format!("'\\{character}'"),
         _ => String::from(character),
@@ -71,14 +128,14 @@ async fn drain(mut stderr: ChildStderr) -> Vec<u8> {
     start
 }
 
-async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>) -> io::Result<()> {
+async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>, subject: &str) -> io::Result<()> {
     let status = child.wait().await?;
     if status.success() {
         return Ok(());
     }
     let stderr = tokio::time::timeout(SSH_STDERR_WAIT, stderr).await.ok().and_then(Result::ok).unwrap_or_default();
     let stderr = String::from_utf8_lossy(&stderr).replace("\r\n", "\n");
-    Err(io::Error::other(format!("ssh failed ({status}): {}", stderr.trim())))
+    Err(io::Error::other(format!("{subject} failed ({status}): {}", stderr.trim())))
 }
 
 impl AsyncRead for SshStream {

@@ -1,0 +1,97 @@
+//! The commands that act on hosts over SSH.
+//!
+//! `ssh` logs in, `locate` finds a node's host, and `package` installs release files. For `swarm create` and `node add`,
+//! `survey` and `probe` collect facts without changing a host, `plan` and `addresses` decide without I/O, and `join`
+//! carries the plan out.
+
+mod addresses;
+mod context;
+mod firewall;
+mod join;
+mod locate;
+mod package;
+mod plan;
+mod probe;
+mod retire;
+mod ssh;
+mod survey;
+
+use std::io::{self, IsTerminal};
+use std::time::Instant;
+
+use clap::Args;
+use shoal_api::types::{Node, NodeSpec};
+use shoal_syntax::reason::ErrorCode;
+
+use crate::error::Error;
+use crate::limits::{MEMBERSHIP_TIMEOUT, POLL_INTERVAL};
+use crate::output::console::{agrees, note};
+use crate::transport::Client;
+pub(crate) use join::{AddArgs, CreateArgs, add, create};
+pub(crate) use probe::serve_probes;
+pub(crate) use retire::{RetireArgs, retire};
+
+#[derive(Args, Debug)]
+pub(crate) struct ConfirmFlags {
+    /// Check the hosts and show the plan, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl ConfirmFlags {
+    /// Returns whether to carry out the plan that was just shown. Fails if the user declines.
+    fn proceed(&self) -> Result<bool, Error> {
+        if self.dry_run {
+            note("Nothing was changed, because this is a dry run.");
+            return Ok(false);
+        }
+        let asks = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+        if asks && !agrees("Continue?")? {
+            return Err(Error::Activity { message: "the plan was declined, and nothing was changed".to_owned() });
+        }
+        Ok(true)
+    }
+}
+
+async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
+    client.get("/nodes", "list the nodes").fetch().await
+}
+
+/// Changes a node's spec, unless that makes no difference.
+async fn set_node(client: &Client, id: &str, change: impl Fn(&mut NodeSpec)) -> Result<(), Error> {
+    let update = async || {
+        let node: Node = client.get(format!("/nodes/{id}"), "inspect the node").fetch().await?;
+        let mut spec = node.spec.clone();
+        change(&mut spec);
+        if spec != node.spec {
+            let call = client.post(format!("/nodes/{id}/update"), "update the node");
+            call.query("version", node.version.index.to_string()).json(&spec).done().await?;
+        }
+        Ok(true)
+    };
+    wait_until("the node is updated", update).await
+}
+
+/// Repeats `is_done` until it returns true. It outlasts an election and concurrent updates.
+async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Error>) -> Result<(), Error> {
+    let started = Instant::now();
+    loop {
+        let error = match is_done().await {
+            Ok(true) => return Ok(()),
+            Ok(false) => Error::Task {
+                message: format!("gave up waiting until {goal}"),
+                hint: "`shoal node ls` and `shoal doctor` show why; then run the command again".to_owned(),
+            },
+            Err(error @ Error::Api { code: Some(ErrorCode::OutOfSequence), .. }) => error,
+            Err(error) if error.is_transient() => error,
+            Err(error) => return Err(error),
+        };
+        if started.elapsed() > MEMBERSHIP_TIMEOUT {
+            return Err(error);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

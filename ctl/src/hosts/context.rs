@@ -1,0 +1,42 @@
+//! Checks and saves the context through which a new swarm is used.
+
+use super::ssh::Destination;
+use crate::error::Error;
+use crate::transport::host::{DEFAULT_SOCKET, Host, SshHost};
+use crate::transport::{Client, ConfigDir, SwarmContext};
+
+/// Accepts the names that `docker context create` does.
+pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);
+    let starts_well = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
+    if name.len() > 1 && starts_well && name.chars().all(is_allowed) && name != "default" {
+        return Ok(name.to_owned());
+    }
+    Err("use two or more letters, digits and \"_.+-\", starting with a letter or digit, and not \"default\"")
+}
+
+/// Names the socket, so that `docker` does not reach a dockerd on the same host.
+pub(super) fn address(destination: &Destination) -> Host {
+    Host::Ssh(SshHost { socket: Some(DEFAULT_SOCKET.to_owned()), ..destination.0.clone() })
+}
+
+/// Fails if the name belongs to another context. One that was made for these same hosts may be replaced.
+pub(super) fn check_free(config: &ConfigDir, name: &str, swarm: &str, hosts: &[Destination]) -> Result<(), Error> {
+    let is_given = |manager: &Host| hosts.iter().any(|host| address(host) == *manager);
+    match config.swarm_context(name)? {
+        Some(context) if context.swarm == swarm || context.managers.iter().all(is_given) => Ok(()),
+        None if !config.has_context(name) => Ok(()),
+        _ => Err(Error::usage(format!("the context {name:?} exists"), "choose another name with --context")),
+    }
+}
+
+/// Changes the managers of the context that `client` uses, if `swarm create` made it. Returns whether it did.
+pub(super) fn change_managers(client: &Client, change: impl FnOnce(&mut Vec<Host>)) -> Result<bool, Error> {
+    let Some(before) = client.endpoint().swarm_context() else { return Ok(false) };
+    let mut context = SwarmContext::clone(before);
+    change(&mut context.managers);
+    if context.managers != before.managers {
+        client.endpoint().config.save_swarm_context(&context)?;
+    }
+    Ok(true)
+}

@@ -1,0 +1,120 @@
+//! Names the swarm's ports, and writes the rules that open them in ufw or firewalld.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::ssh::Connection;
+use crate::error::Error;
+
+pub(super) const NODE_PORT: u16 = 2377;
+pub(super) const DATA_PORT: u16 = 4789;
+/// The source of VXLAN inside WireGuard.
+const TUNNEL_SUBNET: &str = "fd53:9b1c:74e2::/48";
+
+/// Prints `firewall NAME` if a known firewall is active.
+pub(super) const DETECT: &str = r#"
+if LC_ALL=C ufw status 2>/dev/null | grep -q '^Status: active'; then echo firewall ufw
+elif firewall-cmd --state >/dev/null 2>&1; then echo firewall firewalld
+fi
+"#;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Port {
+    Tcp(u16),
+    Udp(u16),
+}
+
+impl Port {
+    /// Returns the ports on which nodes must reach each other. VXLAN has no authentication, so an encrypted swarm
+    /// does without it.
+    pub(super) fn between_nodes(data_port: u16, is_encrypted: bool) -> Vec<Self> {
+        let mut ports = vec![Self::Tcp(NODE_PORT), Self::Udp(data_port + 1)];
+        if !is_encrypted {
+            ports.extend([Self::Udp(data_port), Self::Udp(data_port - 3)]);
+        }
+        ports
+    }
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(port) => write!(out, "TCP {port}"),
+            Self::Udp(port) => write!(out, "UDP {port}"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Firewall {
+    Ufw,
+    Firewalld,
+}
+
+/// What the rules of all hosts have in common.
+#[derive(Debug, Default)]
+pub(super) struct Openings {
+    pub(super) data_port: u16,
+    pub(super) is_encrypted: bool,
+    /// Contains the ingress network, from which the probes inside the tunnels come.
+    pub(super) pool: String,
+}
+
+impl Firewall {
+    pub(super) fn named(name: &str) -> Option<Self> {
+        match name {
+            "ufw" => Some(Self::Ufw),
+            "firewalld" => Some(Self::Firewalld),
+            _ => None,
+        }
+    }
+
+    /// Returns the commands that admit the nodes at `sources`, one on each line. Repeating them changes nothing.
+    pub(super) fn rules(self, openings: &Openings, sources: &[IpAddr]) -> String {
+        let data_port = openings.data_port;
+        let mut ports = Port::between_nodes(data_port, openings.is_encrypted);
+        ports.insert(1, Port::Udp(NODE_PORT));
+        let mut allowed: Vec<_> = sources.iter().map(|source| (source.to_string(), ports.clone())).collect();
+        allowed.push((TUNNEL_SUBNET.to_owned(), vec![Port::Udp(data_port - 1)]));
+        allowed.push((openings.pool.clone(), vec![Port::Tcp(data_port - 2), Port::Udp(data_port - 2)]));
+        let mut lines = Vec::new();
+        for (source, ports) in allowed {
+            let numbers = |wanted: &str| {
+                let of_protocol = ports.iter().filter_map(|port| match port {
+                    Port::Tcp(number) => (wanted == "tcp").then(|| number.to_string()),
+                    Port::Udp(number) => (wanted == "udp").then(|| number.to_string()),
+                });
+                of_protocol.collect::<Vec<_>>()
+            };
+            let family = if source.contains(':') { "ipv6" } else { "ipv4" };
+            let mut rich_rules = String::new();
+            for protocol in ["tcp", "udp"] {
+                let numbers = numbers(protocol);
+                if self == Self::Ufw && !numbers.is_empty() {
+                    lines.push(format!("ufw allow from {source} to any port {} proto {protocol}", numbers.join(",")));
+                }
+                for port in numbers {
+                    rich_rules += &format!(
+                        " --add-rich-rule='rule family={family} source address={source} port port={port} protocol={protocol} accept'"
+                    );
+                }
+            }
+            if self == Self::Firewalld {
+                // A reload would drop the rules that others have added at runtime.
+                lines.extend([format!("firewall-cmd{rich_rules}"), format!("firewall-cmd --permanent{rich_rules}")]);
+            }
+        }
+        lines.join("\n")
+    }
+}
+
+/// Admits `sources` in the host's firewall, if it has a known one.
+pub(super) async fn open(connection: &Connection, openings: &Openings, sources: &[IpAddr]) -> Result<(), Error> {
+    let found = connection.run("find the firewall", DETECT).await?;
+    if let Some(firewall) = found.trim().strip_prefix("firewall ").and_then(Firewall::named) {
+        connection.run("open the firewall", &firewall.rules(openings, sources)).await?;
+    }
+    Ok(())
+}

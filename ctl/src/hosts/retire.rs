@@ -1,0 +1,256 @@
+//! `shoal node retire`: drains a node, demotes it, has its host leave the swarm, and removes it.
+//!
+//! Each step is skipped if it is done, so a second run continues the first.
+
+use clap::Args;
+use serde::Deserialize;
+use shoal_api::types::{
+    ContainerSummary, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Volume, VolumeRecord,
+};
+
+use super::locate::LocateFlags;
+use super::ssh::{Connection, Ssh};
+use super::{context, list_nodes, set_node, wait_until};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::follow::WaitFlags;
+use crate::node::{describe_record, fetch_records, resolve, wait_for_drain};
+use crate::output::console::{note, print_line};
+use crate::transport::Client;
+
+const ACTION: &str = "retire the node";
+
+#[derive(Args, Debug)]
+pub(crate) struct RetireArgs {
+    /// Move tasks with their local volumes to other nodes
+    #[arg(long)]
+    move_volumes: bool,
+    #[command(flatten)]
+    locate: LocateFlags,
+    /// The node's name or ID
+    #[arg(value_name = "NODE")]
+    node: String,
+}
+
+pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Error> {
+    let nodes = list_nodes(client).await?;
+    let path = format!("/nodes/{}", resolve(client, &args.node).await?);
+    let Some(node) = find(client, &path).await? else {
+        return print_line(&format!("The swarm has no node {}, so nothing was done.", args.node))
+            .map(|()| EXIT_SUCCESS);
+    };
+    args.locate.check(&nodes)?;
+    let name = &node.description.hostname;
+    let ssh = Ssh::new(&client.endpoint().config)?;
+    let records = fetch_records(client, ACTION).await?;
+    let mut problems = Vec::from_iter(quorum_problem(&node, &nodes));
+    problems.extend(data_problems(&node, &records, args.move_volumes));
+    let host = match args.locate.connect(&ssh, client, &node).await {
+        Ok(host) => Some(host),
+        // The host has left in an earlier run, or it is dead.
+        Err(error) if node.status.state == NodeState::Down => {
+            note(&format!("WARNING: {name} is down, so its host is not checked or told to leave: {error}"));
+            None
+        }
+        Err(error) => {
+            problems.push(error);
+            None
+        }
+    };
+    if let Some((_, daemon)) = &host {
+        problems.extend(standalone_problems(daemon, &node, &records).await?);
+    }
+    Error::all(problems)?;
+
+    drain(client, &node, args.move_volumes).await?;
+    let (_connection, manager) = leave_context(&args.locate, &ssh, client, &node, &nodes).await?;
+    set_node(&manager, &node.id, |spec| spec.role = NodeRole::Worker).await?;
+    let path = format!("/nodes/{}", node.id);
+    let is_demoted = async || {
+        if let Some((_, daemon)) = &host
+            && daemon.get("/info", ACTION).fetch::<SystemInfo>().await?.swarm.control_available
+        {
+            return Ok(false);
+        }
+        Ok(find(&manager, &path).await?.is_none_or(|node| node.manager_status.is_none()))
+    };
+    wait_until(&format!("{name} is no longer a manager"), is_demoted).await?;
+    if let Some((_, daemon)) = &host {
+        daemon.post("/swarm/leave", "leave the swarm").done().await?;
+    }
+    let remove = async || manager.delete(&path, "remove the node").query("force", "1").done().await.map(|()| true);
+    wait_until(&format!("{name} is removed"), remove).await?;
+    let managers = nodes.iter().filter(|other| other.id != node.id && other.spec.role == NodeRole::Manager);
+    if node.spec.role == NodeRole::Manager && managers.count() == 2 {
+        note("WARNING: the swarm has two managers, so losing either one blocks all changes; promote a third");
+    }
+    print_line(&format!("Node {name} is retired.")).map(|()| EXIT_SUCCESS)
+}
+
+async fn find(client: &Client, path: &str) -> Result<Option<Node>, Error> {
+    match client.get(path, "inspect the node").fetch().await {
+        Err(Error::Api { status: 404, .. }) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+async fn drain(client: &Client, node: &Node, move_volumes: bool) -> Result<(), Error> {
+    if move_volumes {
+        let moves: Vec<Move> = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), ACTION).fetch().await?;
+        crate::moves::follow(client, moves, &WaitFlags::default()).await?;
+    } else {
+        set_node(client, &node.id, |spec| spec.availability = NodeAvailability::Drain).await?;
+    }
+    wait_for_drain(client, node, &node.description.hostname).await?;
+    // A move may have been left out, or a task may have arrived since the check.
+    Error::all(data_problems(node, &fetch_records(client, ACTION).await?, false))
+}
+
+/// Takes the node out of the context. Returns a client of another manager, with the connection that it needs.
+async fn leave_context(
+    locate: &LocateFlags,
+    ssh: &Ssh,
+    client: &Client,
+    node: &Node,
+    nodes: &[Node],
+) -> Result<(Option<Connection>, Client), Error> {
+    let info: SystemInfo = client.get("/info", ACTION).fetch().await?;
+    let retired = locate.destination(client, node).ok().map(|destination| context::address(&destination));
+    if info.swarm.node_id != node.id {
+        context::change_managers(client, |managers| managers.retain(|manager| Some(manager) != retired.as_ref()))?;
+        return Ok((None, client.clone()));
+    }
+    let mut failures = Vec::new();
+    for other in nodes.iter().filter(|other| other.id != node.id && is_reachable(other)) {
+        match locate.connect(ssh, client, other).await {
+            Ok((connection, manager)) => {
+                let next = context::address(&connection.destination);
+                let own = client.endpoint().address();
+                let is_saved = context::change_managers(client, |managers| {
+                    managers.retain(|manager| manager.to_string() != own && *manager != next);
+                    managers.insert(0, next.clone());
+                })?;
+                if !is_saved {
+                    note(&format!("WARNING: {own} will no longer manage the swarm; use --host {next} from now on"));
+                }
+                return Ok((Some(connection), manager));
+            }
+            Err(error) => failures.push(error),
+        }
+    }
+    Err(Error::Several(failures))
+}
+
+fn is_reachable(node: &Node) -> bool {
+    node.manager_status.as_ref().is_some_and(|status| status.reachability == Reachability::Reachable)
+}
+
+fn quorum_problem(node: &Node, nodes: &[Node]) -> Option<Error> {
+    node.manager_status.as_ref()?;
+    let name = &node.description.hostname;
+    let others = || nodes.iter().filter(|other| other.id != node.id && other.manager_status.is_some());
+    let count = others().count();
+    let reachable = others().filter(|other| is_reachable(other)).count();
+    if count == 0 {
+        let hint = "first promote another node, or end the swarm with `shoal swarm leave --force`";
+        return Some(Error::usage(format!("{name} is the last manager"), hint));
+    }
+    (reachable * 2 <= count).then(|| {
+        let message = format!("without {name}, only {reachable} of {count} managers are reachable, which is no quorum");
+        Error::usage(message, "first bring back the unreachable managers, or retire them")
+    })
+}
+
+/// Names the recorded volumes on the node that no other node has, except for those that will be moved.
+fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<Error> {
+    let host = &node.description.hostname;
+    let mut problems = Vec::new();
+    for record in records.iter().filter(|record| record.node_id == node.id && !record.missing) {
+        let is_copy =
+            |other: &VolumeRecord| other.name == record.name && other.node_id != node.id && !other.node_removed;
+        let can_move = record.current && record.written && record.slot > 0;
+        if (will_move && can_move) || (!record.written && records.iter().any(is_copy)) {
+            continue;
+        }
+        let hint = if node.status.state != NodeState::Ready {
+            format!("bring the node back, or give the data up with `shoal volume forget {} --node {host}`", record.name)
+        } else if can_move {
+            "move it with --move-volumes or `shoal service move`".to_owned()
+        } else {
+            format!("drain the node, save what you need, and run `shoal volume rm {}` on it", record.name)
+        };
+        problems.push(Error::usage(format!("{host} has the last copy of volume {}", describe_record(record)), hint));
+    }
+    problems
+}
+
+/// Names the containers and volumes on the host of which the managers know nothing.
+async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeRecord]) -> Result<Vec<Error>, Error> {
+    #[derive(Deserialize)]
+    struct Volumes {
+        #[serde(rename = "Volumes")]
+        volumes: Option<Vec<Volume>>,
+    }
+    let host = &node.description.hostname;
+    let mut problems = Vec::new();
+    let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
+    for container in containers.iter().filter(|container| !container.labels.contains_key("com.docker.swarm.task.id")) {
+        let name = container.names.first().map_or(container.id.as_str(), |name| name.trim_start_matches('/'));
+        let hint = format!("move it with `shoal container move {name} NODE`, or remove it");
+        problems.push(Error::usage(format!("{host} has the standalone container {name}"), hint));
+    }
+    let listed: Volumes = daemon.get("/volumes", ACTION).fetch().await?;
+    for Volume { name, driver, labels, options, .. } in listed.volumes.unwrap_or_default() {
+        let is_on_disk = driver == "local" && options.unwrap_or_default().is_empty();
+        let is_recorded = records.iter().any(|record| record.node_id == node.id && record.name == name);
+        if is_on_disk && !is_recorded && !labels.contains_key("com.docker.volume.anonymous") {
+            let hint = format!("save what you need, and run `shoal volume rm {name}` on it");
+            problems.push(Error::usage(format!("{host} has the last copy of volume {name}"), hint));
+        }
+    }
+    Ok(problems)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn node(id: &str, reachability: &str) -> Node {
+        let status = json!({"Reachability": reachability});
+        from_value(
+            json!({"ID": id, "Description": {"Hostname": id}, "Status": {"State": "ready"}, "ManagerStatus": status}),
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn the_other_managers_must_keep_a_quorum() {
+        let nodes = [node("a", "reachable"), node("b", "reachable"), node("c", "unreachable")];
+        let problem = |index: usize, count| quorum_problem(&nodes[index], &nodes[..count]).map(|it| it.to_string());
+        assert_eq!(problem(0, 1).unwrap(), "a is the last manager");
+        assert_eq!(problem(0, 2), None);
+        assert!(problem(0, 3).unwrap().contains("only 1 of 2"));
+        assert_eq!(problem(2, 3), None);
+    }
+
+    #[test]
+    fn only_data_that_moves_or_exists_elsewhere_may_be_left() {
+        let records: Vec<VolumeRecord> = from_value(json!([
+            {"Name": "db", "NodeID": "a", "Slot": 1, "Current": true, "Written": true},
+            {"Name": "old", "NodeID": "a", "Slot": 1, "Written": true},
+            {"Name": "global", "NodeID": "a", "Current": true, "Written": true},
+            {"Name": "global", "NodeID": "b", "Current": true, "Written": true},
+            {"Name": "read", "NodeID": "a", "Slot": 1},
+            {"Name": "read", "NodeID": "b", "Slot": 2},
+            {"Name": "lost", "NodeID": "a", "Slot": 1, "Written": true, "Missing": true},
+        ]))
+        .unwrap();
+        let volumes = |will_move| {
+            let problems = data_problems(&node("a", "reachable"), &records, will_move);
+            problems.iter().map(|it| it.to_string().rsplit(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(volumes(false), ["db", "old", "global"]);
+        assert_eq!(volumes(true), ["old", "global"]);
+    }
+}
