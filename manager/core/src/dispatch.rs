@@ -23,7 +23,7 @@ use shoal_proto::model::{
 };
 
 use crate::output::CloseReason;
-use crate::predicates::update_state;
+use crate::predicates::{keeps_tunnel, update_state};
 use crate::store::{Change, Difference, Tables};
 use crate::{Output, SessionId};
 use assignments::{is_backend, is_starting};
@@ -254,8 +254,10 @@ impl Dispatcher {
         // Its labels decide whether it serves routes.
         self.pending_nodes.extend(node.id(|node| node.id));
         self.on_reachability_change(node, tables);
-        let peer_info =
-            |node: &Node| (node.data_path_address.clone(), node.ingress_address, node.description.tunnel_keys.clone());
+        let peer_info = |node: &Node| {
+            let tunnel = (node.description.tunnel_keys.clone(), keeps_tunnel(node));
+            (node.data_path_address.clone(), node.ingress_address, tunnel)
+        };
         if let (Some(before), Some(after)) = (&node.before, &node.after)
             && peer_info(before) == peer_info(after)
         {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, RestartCondition, Service,
     ServiceMode, ServiceSpec, Task, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, Version, VolumeStorage,
@@ -68,12 +69,18 @@ pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
     })
 }
 
-/// Returns whether a task is worth keeping while its daemon is away. The daemon renews leases, finishes starting tasks,
-/// and runs the tunnel of encrypted networks.
+/// Returns whether the node's tunnel for encrypted networks outlives its daemon.
+pub(crate) fn keeps_tunnel(node: &Node) -> bool {
+    node.description.format_version >= FormatVersion::V15
+}
+
+/// Returns whether a task is worth keeping while its daemon is away. The daemon renews leases and finishes starting
+/// tasks. On an older node, it also runs the tunnel.
 fn gets_grace(tables: &Tables, task: &Task) -> bool {
+    let has_tunnel = task.node.and_then(|node| tables.node(node)).is_some_and(|node| keeps_tunnel(node));
     let mut networks = task.attachments.iter().filter_map(|attachment| tables.network(attachment.network));
-    let works =
-        task.status.effective_state() == TaskState::Running && !networks.any(|network| is_encrypted(&network.spec));
+    let is_connected = has_tunnel || !networks.any(|network| is_encrypted(&network.spec));
+    let works = task.status.effective_state() == TaskState::Running && is_connected;
     // These may be running too, and a replacement would repeat their work or write to the same data.
     let must_not_overlap = task.job_iteration.is_some() || may_share_data(&task.spec);
     !task.is_leased() && (works || must_not_overlap)

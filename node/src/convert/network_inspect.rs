@@ -257,6 +257,7 @@ mod tests {
             addresses: Vec::new(),
             node_address: None,
             tunnel_keys: Vec::new(),
+            keeps_tunnel: false,
             standalone_names: SortedMap::new(),
         };
         let endpoints = std::sync::Arc::new(endpoints);

@@ -174,7 +174,7 @@ impl NetworkAssignment {
 }
 
 /// The endpoints that one host has on a network.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerEndpoints {
     /// The destination for overlay traffic to these endpoints.
     pub host: IpAddr,
@@ -187,10 +187,21 @@ pub struct PeerEndpoints {
     /// The host's public tunnel keys, with the active one first. Set only on encrypted networks.
     #[serde(default)]
     pub tunnel_keys: Vec<TunnelKey>,
+    /// The host's tunnel keeps running while its daemon is away. Set only on encrypted networks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_tunnel: bool,
     /// DNS names of the host's standalone containers, by address.
     #[serde(default)]
     #[serde(rename = "guests")]
     pub standalone_names: SortedMap<IpAddr, Vec<String>>,
+}
+
+/// Leaves out `keeps_tunnel`, because nodes before format version 15 must compute the same [`EndpointDigest`].
+impl Hash for PeerEndpoints {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { host, addresses, node_address, tunnel_keys, keeps_tunnel: _, standalone_names } = self;
+        (host, addresses, node_address, tunnel_keys, standalone_names).hash(state);
+    }
 }
 
 /// A service with published ports, and its backends.

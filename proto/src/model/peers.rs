@@ -81,6 +81,7 @@ mod tests {
             addresses: Vec::new(),
             node_address: None,
             tunnel_keys: Vec::new(),
+            keeps_tunnel: false,
             standalone_names: SortedMap::new(),
         });
         let entries: Entries = [key(1, 1), key(1, 2), key(2, 1)].map(|key| (key, Arc::clone(&peer))).into();

@@ -75,15 +75,15 @@ impl PeerHealth {
     }
 
     /// Removes the backends on unreachable hosts, unless none would remain, because this host may be the partitioned
-    /// one. Encrypted traffic passes through the daemon, so on such a network a host without one is unreachable too.
+    /// one. If a host `needs_daemon` to carry the traffic, it is also unreachable while its daemon is away.
     pub(crate) fn remove_unreachable<K: Ord, V>(
         &self,
         backends: &mut SortedMap<K, V>,
-        is_encrypted: bool,
+        needs_daemon: impl Fn(NodeId) -> bool,
         node: impl Fn(&V) -> NodeId,
     ) {
         let PathFaults { unreachable, daemon_away, .. } = &self.faults;
-        let is_lost = |host| unreachable.contains(&host) || (is_encrypted && daemon_away.contains(&host));
+        let is_lost = |host| unreachable.contains(&host) || (daemon_away.contains(&host) && needs_daemon(host));
         if self.any_unreachable() && backends.values().any(|backend| !is_lost(node(backend))) {
             backends.retain(|_, backend| !is_lost(node(backend)));
         }
@@ -143,6 +143,7 @@ mod tests {
                     addresses: vec![own],
                     node_address: Some(own),
                     tunnel_keys: Vec::new(),
+                    keeps_tunnel: false,
                     standalone_names: SortedMap::new(),
                 }),
             )
@@ -167,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn a_host_without_its_daemon_is_avoided_only_on_encrypted_networks() {
+    fn a_host_without_its_daemon_is_avoided_only_if_the_traffic_needs_it() {
         let mut health = PeerHealth::default();
         health.probe(node(1), Some((NetworkId::from_random(1), &peers(2..4))));
         assert!(health.set_faults(PathFaults { daemon_away: [node(2)].into(), ..PathFaults::default() }));
-        for (is_encrypted, remaining) in [(false, 2), (true, 1)] {
+        for (needs_daemon, remaining) in [(false, 2), (true, 1)] {
             let mut backends: SortedMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
-            health.remove_unreachable(&mut backends, is_encrypted, |node| *node);
+            health.remove_unreachable(&mut backends, |_| needs_daemon, |node| *node);
             assert_eq!(backends.len(), remaining);
         }
     }
@@ -194,10 +195,10 @@ mod tests {
         assert_eq!(health.report(), Some(Action::ReportPathFaults(unreachable(&[2]))));
         assert!(health.report().is_none());
         let mut backends: SortedMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
-        health.remove_unreachable(&mut backends, false, |node| *node);
+        health.remove_unreachable(&mut backends, |_| false, |node| *node);
         assert_eq!(backends.keys().copied().collect::<Vec<_>>(), [2]);
         let mut alone: SortedMap<u8, NodeId> = [(1, node(2))].into();
-        health.remove_unreachable(&mut alone, false, |node| *node);
+        health.remove_unreachable(&mut alone, |_| false, |node| *node);
         assert_eq!(alone.len(), 1);
         health.reset_session();
         assert!(health.report().is_some(), "a new leader needs the report again");

@@ -366,6 +366,7 @@ async fn the_latest_probe_targets_apply() {
             addresses: vec![own],
             node_address: Some(own),
             tunnel_keys: Vec::new(),
+            keeps_tunnel: false,
             standalone_names: SortedMap::new(),
         };
         assignments.peers = SortedMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();

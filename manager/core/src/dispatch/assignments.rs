@@ -13,7 +13,7 @@ use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 
 use crate::backups::slot::{has_standby, is_withheld};
 use crate::labels::network_options::{is_encrypted, requested_mtu};
-use crate::predicates::is_lost;
+use crate::predicates::{is_lost, keeps_tunnel};
 use crate::reconcile::allocator::overlays;
 use crate::reconcile::readiness::route_check;
 use crate::reconcile::volumes::plugin_view;
@@ -249,6 +249,7 @@ pub(super) fn peer_endpoints(tables: &Tables, (network, node): (NetworkId, NodeI
         addresses,
         node_address: own,
         tunnel_keys,
+        keeps_tunnel: tunnels && keeps_tunnel(stored),
         standalone_names: standalone_names(stored, network),
     })
 }

@@ -25,10 +25,14 @@ fn worker() -> NodeId {
 }
 
 fn connect_worker(host: &mut Host) {
+    connect_worker_of(host, FormatVersion::default());
+}
+
+fn connect_worker_of(host: &mut Host, format_version: FormatVersion) {
     host.input(Input::SessionOpened {
         node: worker(),
         session: WORKER_SESSION,
-        description: Box::new(NodeDescription { hostname: "two".to_owned(), ..description() }),
+        description: Box::new(NodeDescription { hostname: "two".to_owned(), format_version, ..description() }),
         observed_address: IpAddr::from([10, 0, 0, 2]),
         data_path_address: None,
     });
@@ -207,8 +211,8 @@ fn disconnected_node_gets_no_tasks_and_delays_no_update() {
     assert_eq!(outcome(&host).0, NodeState::Disconnected);
 }
 
-#[test]
-fn task_on_an_encrypted_network_leaves_load_balancing_but_outlasts_a_slow_restart() {
+/// Creates a swarm with a task on an encrypted network on each node.
+fn encrypted_swarm() -> Host {
     let mut host = swarm();
     let driver_options = Labels::from([("encrypted".to_owned(), String::new())]);
     let network = NetworkSpec { name: "private".to_owned(), driver_options, ..NetworkSpec::default() };
@@ -217,6 +221,27 @@ fn task_on_an_encrypted_network_leaves_load_balancing_but_outlasts_a_slow_restar
     let target = "private".to_owned();
     spec.task.networks.push(NetworkAttachmentSpec { target, aliases: Vec::new(), driver_options: Labels::new() });
     deploy(&mut host, spec);
+    host
+}
+
+#[test]
+fn task_on_an_encrypted_network_gets_the_grace_period_once_its_node_is_upgraded() {
+    let mut host = encrypted_swarm();
+    let keeps_tunnel = |host: &Host| {
+        let network = host.plane.tables().resolve_network("private").unwrap().id;
+        host.assignments.peers.get((network, worker())).unwrap().keeps_tunnel
+    };
+    assert!(!keeps_tunnel(&host));
+    connect_worker_of(&mut host, FormatVersion::V15);
+    assert!(keeps_tunnel(&host));
+    announce(&mut host, Departure::Restart);
+    host.advance(TIMEOUT + Duration::from_secs(45));
+    assert_eq!(outcome(&host), (NodeState::Disconnected, 2, 2));
+}
+
+#[test]
+fn encrypted_task_of_an_older_node_leaves_load_balancing_but_outlasts_a_slow_restart() {
+    let mut host = encrypted_swarm();
     announce(&mut host, Departure::Restart);
     host.advance(TIMEOUT);
     assert_eq!(outcome(&host), (NodeState::Disconnected, 2, 1));

@@ -12,6 +12,7 @@ fn set(members: &[(u8, u8)]) -> AssignmentSet {
             addresses: Vec::new(),
             node_address: None,
             tunnel_keys: vec![TunnelKey([*value; 32])],
+            keeps_tunnel: false,
             standalone_names: [(IpAddr::from([10, 1, 0, *value]), vec!["a".to_owned()])].into(),
         };
         let key = (NetworkId::from_random(u128::from(*key)), NodeId::from_random(1));
@@ -64,4 +65,19 @@ proptest! {
         old.apply(diff);
         prop_assert_eq!(old, new);
     }
+}
+
+#[test]
+fn the_digest_of_a_peer_is_that_of_earlier_releases() {
+    #[derive(Hash)]
+    struct Earlier(IpAddr, Vec<IpAddr>, Option<IpAddr>, Vec<TunnelKey>, SortedMap<IpAddr, Vec<String>>);
+
+    let set = set(&[(1, 2)]);
+    let (_, peer) = set.peers.iter().next().unwrap();
+    let peer = PeerEndpoints { keeps_tunnel: true, ..PeerEndpoints::clone(peer) };
+    let mut digests = [EndpointDigest::default(); 2];
+    peer.hash(&mut digests[0]);
+    Earlier(peer.host, peer.addresses, peer.node_address, peer.tunnel_keys, peer.standalone_names)
+        .hash(&mut digests[1]);
+    assert_eq!(digests[0].finish(), digests[1].finish());
 }

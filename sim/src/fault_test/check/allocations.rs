@@ -444,7 +444,7 @@ impl<K, H> Default for Holders<K, H> {
 /// The interval between runs of the clients' scheduled jobs, in nanoseconds.
 pub(crate) const HOUR: i64 = 3_600_000_000_000;
 
-/// Returns whether a disconnected node must keep the task. The simulator has no encrypted networks.
+/// Returns whether a disconnected node must keep the task.
 fn gets_grace(task: &Task) -> bool {
     task.status.effective_state() == TaskState::Running && !task.is_at_most_one()
 }

@@ -183,7 +183,10 @@ impl Client {
                     Step::Write(Box::new(ControlRequest::RemoveNetwork { reference: name.clone() }))
                 }
                 Intent::Network { name, remove: false } => {
-                    let spec = NetworkSpec { name: name.clone(), attachable: true, ..NetworkSpec::default() };
+                    let mut spec = NetworkSpec { name: name.clone(), attachable: true, ..NetworkSpec::default() };
+                    if self.operations.is_multiple_of(2) {
+                        spec.driver_options.insert("encrypted".to_owned(), String::new());
+                    }
                     Step::Write(Box::new(ControlRequest::CreateNetwork { spec: Box::new(spec) }))
                 }
                 Intent::SecretOrConfig { kind, name, remove: true } => {

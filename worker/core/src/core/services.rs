@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{NodeId, RouteRecord, ServiceSet, TaskId};
+use shoal_proto::model::{NetworkId, NodeId, RouteRecord, ServiceSet, TaskId};
 
 use super::WorkerCore;
 use crate::attachments::attachment_names;
@@ -15,13 +15,12 @@ impl WorkerCore {
         let mut published = SortedMap::clone(&self.assignments.services);
         let mut discovery = SortedMap::clone(&self.assignments.discovery);
         for service in published.values_mut() {
-            if let Some(remaining) = self.connectable(&service.backends, false, |backend| backend.node) {
+            if let Some(remaining) = self.connectable(&service.backends, None, |backend| backend.node) {
                 Arc::make_mut(service).backends = remaining;
             }
         }
         for ((network, _), service) in &mut discovery {
-            let is_encrypted = self.assignments.networks.get(network).is_some_and(|network| network.encrypted);
-            if let Some(remaining) = self.connectable(&service.tasks, is_encrypted, |task| task.node) {
+            if let Some(remaining) = self.connectable(&service.tasks, Some(*network), |task| task.node) {
                 Arc::make_mut(service).tasks = remaining;
             }
         }
@@ -32,13 +31,13 @@ impl WorkerCore {
                 // Together with the stable tasks, an unreachable canary is not kept as the last resort.
                 let mut all = service.backends.clone();
                 all.extend(canary.backends.clone());
-                if let Some(remaining) = self.connectable(&all, false, |backend| backend.node)
+                if let Some(remaining) = self.connectable(&all, None, |backend| backend.node)
                     && let Some(canary) = &mut Arc::make_mut(service).canary
                 {
                     canary.backends.retain(|task, _| remaining.contains_key(task));
                 }
             }
-            if let Some(remaining) = self.connectable(&service.backends, false, |backend| backend.node) {
+            if let Some(remaining) = self.connectable(&service.backends, None, |backend| backend.node) {
                 Arc::make_mut(service).backends = remaining;
             }
         }
@@ -46,11 +45,11 @@ impl WorkerCore {
     }
 
     /// Filters out local tasks that are not serving and tasks on unreachable hosts. Returns `None` if nothing is
-    /// removed.
+    /// removed. `network` is `None` for the ingress network, which the probes themselves use.
     fn connectable<V: Clone>(
         &self,
         tasks: &SortedMap<TaskId, V>,
-        is_encrypted: bool,
+        network: Option<NetworkId>,
         node: impl Fn(&V) -> NodeId,
     ) -> Option<SortedMap<TaskId, V>> {
         let serves = |(task, backend): &(&TaskId, &V)| {
@@ -61,7 +60,14 @@ impl WorkerCore {
         }
         let serving = tasks.iter().filter(serves).map(|(task, backend)| (*task, backend.clone()));
         let mut remaining: SortedMap<TaskId, V> = serving.collect();
-        self.peer_health.remove_unreachable(&mut remaining, is_encrypted, &node);
+        let needs_daemon = |host| network.is_some_and(|network| self.has_tunnel_in_daemon(network, host));
+        self.peer_health.remove_unreachable(&mut remaining, needs_daemon, &node);
         (remaining.len() < tasks.len()).then_some(remaining)
+    }
+
+    /// Returns whether the network's traffic passes through the host's daemon, as it did before format version 15.
+    fn has_tunnel_in_daemon(&self, network: NetworkId, host: NodeId) -> bool {
+        let is_encrypted = self.assignments.networks.get(&network).is_some_and(|network| network.encrypted);
+        is_encrypted && self.assignments.peers.get((network, host)).is_none_or(|peer| !peer.keeps_tunnel)
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_manager_core::store::occupies;
 use shoal_proto::model::{
-    AttachmentAllocation, NetworkId, NetworkService, NetworkTask, Node, NodeId, PeerEndpoints, PeerTable, PublishMode,
-    ROUTE, SecretOrConfigId, SecretOrConfigRef, Service, ServiceBackend, ServiceEndpoints, ServiceId, ServiceRecord,
-    ServiceSet, Task, TaskId, TaskState,
+    AttachmentAllocation, Network, NetworkId, NetworkService, NetworkTask, Node, NodeId, PeerEndpoints, PeerTable,
+    PublishMode, ROUTE, SecretOrConfigId, SecretOrConfigRef, Service, ServiceBackend, ServiceEndpoints, ServiceId,
+    ServiceRecord, ServiceSet, Task, TaskId, TaskState,
 };
 
 use super::{Swarm, runs};
@@ -206,6 +206,7 @@ impl Swarm<'_> {
     }
 
     fn expected_peers(&self) -> PeerTable {
+        let is_encrypted = |network: &Network| network.spec.driver_options.contains_key("encrypted");
         let mut peers: SortedMap<(NetworkId, NodeId), PeerEndpoints> = SortedMap::new();
         let ingress = self.committed().networks.values().find(|network| network.spec.ingress).map(|network| network.id);
         for host in self.hosts {
@@ -221,6 +222,7 @@ impl Swarm<'_> {
                     addresses: Vec::new(),
                     node_address: own,
                     tunnel_keys: Vec::new(),
+                    keeps_tunnel: self.committed().networks.get(&network).is_some_and(|it| is_encrypted(it)),
                     standalone_names: self.expected_attachments_of(node, network),
                 };
                 peers.entry((network, host.node)).or_insert_with(empty).addresses.push(address);
