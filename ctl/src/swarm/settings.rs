@@ -2,7 +2,9 @@
 
 use clap::Args;
 use shoal_api::types::SwarmSpec;
-use shoal_syntax::label::{ALERT_DELAY, NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES};
+use shoal_syntax::label::{
+    ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
+};
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup_flags::BackupFlags;
@@ -23,6 +25,9 @@ pub(crate) struct SettingsFlags {
     /// Dispatcher heartbeat period (ns|us|ms|s|m|h)
     #[arg(long, value_name = "duration")]
     dispatcher_heartbeat: Option<Nanoseconds>,
+    /// Encrypt new overlay networks, and the ingress network of a new swarm (true|false)
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    encrypt_networks: Option<bool>,
     /// Specifications of one or more certificate signing endpoints
     #[arg(long, value_name = "external-ca")]
     external_ca: Vec<ExternalCaFlag>,
@@ -85,6 +90,9 @@ impl SettingsFlags {
         if let Some(period) = self.dispatcher_heartbeat {
             spec.dispatcher.heartbeat_period = period.0;
         }
+        if let Some(encrypts) = self.encrypt_networks {
+            spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), encrypts.to_string());
+        }
         if let Some(count) = self.max_snapshots {
             spec.raft.keep_old_snapshots = Some(count);
         }
@@ -143,7 +151,7 @@ impl SettingsFlags {
             self.cert_expiry.is_some() || self.dispatcher_heartbeat.is_some() || self.node_grace_period.is_some();
         let counts = self.max_snapshots.is_some() || self.snapshot_interval.is_some();
         let others = !self.external_ca.is_empty() || self.task_history_limit.is_some();
-        times || counts || others || self.wait_for_volumes.is_some()
+        times || counts || others || self.wait_for_volumes.is_some() || self.encrypt_networks.is_some()
     }
 }
 

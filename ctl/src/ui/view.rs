@@ -353,7 +353,9 @@ impl From<types::NetworkResource> for Network {
             subnets: network.ipam.config.into_iter().map(|config| config.subnet).collect(),
             ingress: network.ingress,
             attachable: network.attachable,
-            encrypted: network.options.contains_key("encrypted"),
+            encrypted: network.options.get("encrypted").is_some_and(|value| {
+                !["false", "f", "0", "no", "n", "off"].contains(&value.to_ascii_lowercase().as_str())
+            }),
             internal: network.internal,
         }
     }

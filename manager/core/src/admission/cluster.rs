@@ -4,7 +4,7 @@ use shoal_proto::model::{
     ClusterSpec, ControlError, ControlErrorKind, LogConfig, NODE_GRACE_PERIOD, ProxySettings, UserPort,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
-use shoal_syntax::label::{self, ALERT_DELAY};
+use shoal_syntax::label::{self, ALERT_DELAY, ENCRYPT_NETWORKS};
 
 use super::Problems;
 use super::backups::check_swarm_backups;
@@ -25,7 +25,8 @@ pub(crate) fn check_cluster_update(
 ) -> Result<(), ControlError> {
     let is_changed = |prefix: &&str| !are_same(&stored.labels, &spec.labels, prefix);
     let mut checked = spec.clone();
-    for label in [ALERT_DELAY, NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES].into_iter().filter(|label| !is_changed(label)) {
+    let simple = [ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, WAIT_FOR_VOLUMES];
+    for label in simple.into_iter().filter(|label| !is_changed(label)) {
         checked.labels.remove(label);
     }
     if !is_changed(&FLOATING_PREFIX) {
@@ -66,6 +67,9 @@ pub(crate) fn check_cluster(spec: &ClusterSpec) -> Result<(), ControlError> {
         if let Err(problem) = label::duration(&spec.labels, key) {
             problems.add(problem);
         }
+    }
+    if let Err(problem) = label::boolean(&spec.labels, ENCRYPT_NETWORKS) {
+        problems.add(problem);
     }
     if let Err(problem) = WaitForVolumes::from_labels(&spec.labels) {
         problems.add(problem);

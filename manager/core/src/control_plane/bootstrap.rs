@@ -10,6 +10,7 @@ use shoal_proto::model::{
 };
 
 use super::{ControlPlane, resynced};
+use crate::labels::network_options::apply_default_encryption;
 use crate::limits::{INGRESS_SUBNET, INGRESS_VNI};
 use crate::raft::RaftNode;
 use crate::reconcile::subnet::{free_ipv6_subnet, ingress_subnet};
@@ -58,7 +59,7 @@ impl ControlPlane {
         pending_state.put(Cluster {
             id: swarm.cluster,
             meta,
-            spec: swarm.spec,
+            spec: swarm.spec.clone(),
             root_ca: swarm.root_ca,
             join_tokens: swarm.join_tokens,
             unlock_key: swarm.unlock_key,
@@ -85,7 +86,8 @@ impl ControlPlane {
         ];
         for (name, driver, subnet) in networks {
             let ingress = subnet.is_some();
-            let spec = NetworkSpec { name: name.to_owned(), driver, ingress, ..NetworkSpec::default() };
+            let mut spec = NetworkSpec { name: name.to_owned(), driver, ingress, ..NetworkSpec::default() };
+            apply_default_encryption(&mut spec, &swarm.spec);
             let vni = ingress.then_some(INGRESS_VNI);
             let id = self.random_id();
             let extra_subnets = free_ipv6_subnet(pending_state.tables()).filter(|_| ingress).into_iter().collect();

@@ -1,7 +1,7 @@
 //! Parses the driver options of an overlay network.
 
-use shoal_proto::model::NetworkSpec;
-use shoal_syntax::boolean;
+use shoal_proto::model::{ClusterSpec, NetworkDriver, NetworkSpec};
+use shoal_syntax::{boolean, label};
 
 pub(crate) const OPTION_ENCRYPTED: &str = "encrypted";
 
@@ -16,6 +16,17 @@ pub(crate) fn requested_mtu(spec: &NetworkSpec) -> Option<u32> {
 /// Returns whether the network's traffic between hosts is encrypted.
 pub(crate) fn is_encrypted(spec: &NetworkSpec) -> bool {
     spec.driver_options.get(OPTION_ENCRYPTED).and_then(|text| parse_encrypted_option(text)).unwrap_or(false)
+}
+
+pub(crate) fn encrypts_by_default(swarm: &ClusterSpec) -> bool {
+    matches!(label::boolean(&swarm.labels, label::ENCRYPT_NETWORKS), Ok(Some(true)))
+}
+
+/// Encrypts a new overlay network that does not say otherwise, if the swarm's label asks for that.
+pub(crate) fn apply_default_encryption(spec: &mut NetworkSpec, swarm: &ClusterSpec) {
+    if encrypts_by_default(swarm) && spec.driver == NetworkDriver::Overlay && spec.per_host.is_none() {
+        spec.driver_options.entry(OPTION_ENCRYPTED.to_owned()).or_default();
+    }
 }
 
 /// Returns whether the `encrypted` option is true in a spelling that only YAML has, such as `yes`.

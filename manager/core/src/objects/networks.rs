@@ -4,14 +4,18 @@ use shoal_proto::model::{ControlError, ControlReply, Meta, Network, NetworkId, N
 
 use super::unused_id;
 use crate::admission::admit_network;
+use crate::labels::network_options::apply_default_encryption;
 use crate::random::Random;
 use crate::store::PendingState;
 
 pub(crate) fn create_network(
     pending_state: &mut PendingState,
     random: &mut Random,
-    spec: NetworkSpec,
+    mut spec: NetworkSpec,
 ) -> Result<ControlReply, ControlError> {
+    if let Some(cluster) = pending_state.tables().cluster() {
+        apply_default_encryption(&mut spec, &cluster.spec);
+    }
     let (subnets, vni) = admit_network(pending_state.tables(), &spec, pending_state.index())?;
     let mut subnets = subnets.into_iter();
     let id = unused_id(random, |id: &NetworkId| pending_state.tables().network(*id).is_none());

@@ -21,7 +21,7 @@ use super::{Tables, Write};
 use crate::ObjectKey;
 use crate::labels::ACME_PREFIX;
 use crate::labels::backups::{is_manual, is_requested};
-use crate::labels::network_options::is_encrypted_by_yaml_boolean;
+use crate::labels::network_options::{encrypts_by_default, is_encrypted_by_yaml_boolean};
 
 const V1: FormatVersion = FormatVersion::V1;
 const V3: FormatVersion = FormatVersion::V3;
@@ -161,6 +161,8 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
         Write::User { .. } | Write::StackPolicy { .. } => V10,
+        // An older manager that joined later would create unencrypted networks.
+        Write::Cluster { object, .. } if encrypts_by_default(&object.spec) => FormatVersion::V15,
         Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
         Write::Cluster { object, .. } if object.has_volume_records => V6,

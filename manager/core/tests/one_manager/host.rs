@@ -81,23 +81,27 @@ impl Host {
     }
 
     pub(crate) fn swarm() -> Self {
+        Self::swarm_with(ClusterSpec::default(), description())
+    }
+
+    pub(crate) fn swarm_with(spec: ClusterSpec, description: NodeDescription) -> Self {
         let mut host = Self::start(Restored::default(), 1);
         let swarm = NewSwarm {
             cluster: ClusterId::from_random(1),
-            spec: ClusterSpec::default(),
+            spec,
             root_ca: RootCa::default(),
             join_tokens: JoinTokens { worker: Sensitive::default(), manager: Sensitive::default() },
             unlock_key: None,
             default_address_pool: Vec::new(),
             subnet_size: 24,
             data_path_port: 4789,
-            description: description(),
+            description: description.clone(),
             availability: Availability::Active,
             manager_address: "10.0.0.1:2377".to_owned(),
             data_path_address: "10.0.0.1".to_owned(),
         };
         host.input(Input::Bootstrap { id: RequestId(0), swarm: Box::new(swarm) });
-        host.open();
+        host.open_with(description);
         host
     }
 

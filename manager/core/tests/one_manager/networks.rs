@@ -6,12 +6,12 @@ use std::time::Duration;
 use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AddressFamilies, AttachmentAllocation, AttachmentId, AttachmentSpec, Availability, Cidr, ControlError,
+    AddressFamilies, AttachmentAllocation, AttachmentId, AttachmentSpec, Availability, Cidr, ClusterSpec, ControlError,
     ControlErrorKind, ControlReply, ControlRequest, HostAttachment, Id, IpamConfig, Labels, LocalDriver, LocalNetwork,
-    NetworkAttachmentSpec, NetworkDriver, NetworkId, NetworkSpec, NodeDescription, NodeId, PerHost, Role, ServiceMode,
-    ServiceSpec, TaskState, TunnelKey,
+    NetworkAttachmentSpec, NetworkDriver, NetworkId, NetworkSpec, NodeDescription, NodeId, PerHost, Role, Rotation,
+    ServiceMode, ServiceSpec, TaskState, TunnelKey,
 };
-use shoal_syntax::label::SCHEDULE;
+use shoal_syntax::label::{ENCRYPT_NETWORKS, SCHEDULE};
 
 use super::changes::change;
 use super::host::{Host, SESSION, description, get, node, web};
@@ -329,6 +329,34 @@ fn tunnel_keys_are_sent_only_for_encrypted_networks() {
     assert_eq!(sent(&host, "sealed"), (true, vec![1, 2]), "both keys are sent during rotation");
     connect(&mut host, 903, &[2]);
     assert_eq!(sent(&host, "sealed"), (true, vec![2]));
+}
+
+#[test]
+fn the_swarms_label_encrypts_new_networks_that_do_not_say_otherwise() {
+    let labelled = |value: &str| ClusterSpec {
+        labels: [(ENCRYPT_NETWORKS.to_owned(), value.to_owned())].into(),
+        ..ClusterSpec::default()
+    };
+    let current = NodeDescription { format_version: FormatVersion::CURRENT, ..description() };
+    let mut host = Host::swarm_with(labelled("true"), current);
+    assert_eq!(host.plane.tables().cluster().unwrap().format_version, FormatVersion::V15);
+    create_network(&mut host, network("sealed", None)).unwrap();
+    let driver_options = Labels::from([("encrypted".to_owned(), "false".to_owned())]);
+    create_network(&mut host, NetworkSpec { driver_options, ..network("open", None) }).unwrap();
+    let mut update = |value: &str| {
+        let version = host.plane.tables().cluster().unwrap().meta.version;
+        let spec = Box::new(labelled(value));
+        host.request(ControlRequest::UpdateCluster { version, spec, rotation: Rotation::default() })
+    };
+    assert!(update("perhaps").unwrap_err().message.contains(ENCRYPT_NETWORKS));
+    update("false").unwrap();
+    create_network(&mut host, network("later", None)).unwrap();
+    let expected =
+        [("ingress", Some("")), ("sealed", Some("")), ("open", Some("false")), ("later", None), ("host", None)];
+    for (name, option) in expected {
+        let options = &host.plane.tables().network_named(name).unwrap().spec.driver_options;
+        assert_eq!(options.get("encrypted").map(String::as_str), option, "{name}");
+    }
 }
 
 #[test]
