@@ -32,6 +32,7 @@ const EXEC_ROOT_DIRECTORIES: &[&str] = &[
     "payloads",
     plugins::EXEC_DIRECTORY,
     shoal_worker::PROXY_DIRECTORY,
+    shoal_worker::TUNNEL_DIRECTORY,
     shoal_engine::USERNS_DIRECTORY,
     "worker",
 ];

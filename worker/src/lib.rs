@@ -15,6 +15,7 @@ pub mod csi;
 mod data_jobs;
 mod error;
 mod executor;
+mod helper;
 mod history;
 mod image_collection;
 mod limits;
@@ -28,6 +29,7 @@ mod state;
 mod swarm;
 #[cfg(test)]
 mod testing;
+mod tunnel;
 mod worker;
 
 pub use config::WorkerConfig;
@@ -40,4 +42,5 @@ pub use log_archive::LogRetention;
 pub use moves::{FoundContainer, find_container, find_local_container};
 pub use proxy::{PROXY_DIRECTORY, ProxyHandle};
 pub use swarm::{Authority, Connect, SwarmSession, WorkerEvent};
+pub use tunnel::{TUNNEL_DIRECTORY, TUNNEL_PROGRAM, run_tunnel};
 pub use worker::{Worker, WorkerHandle, has_containers};

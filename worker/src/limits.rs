@@ -147,23 +147,30 @@ pub(crate) const HEALTH_REPORT_GAP: Duration = Duration::from_secs(1);
 /// How often a node checks whether a disk is full. It costs a read of the mount table, and a `statvfs` for each disk.
 pub(crate) const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long the proxy may take to start or to answer. Then it is replaced.
-pub(crate) const PROXY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the proxy or the tunnel may take to start or to answer. Then it is replaced.
+pub(crate) const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long an update of the services waits for the proxy, so that a stuck one does not hold up the kernel.
 pub(crate) const PROXY_APPLY_WAIT: Duration = Duration::from_secs(1);
 
-/// How often a starting or draining proxy is asked.
-pub(crate) const PROXY_POLL: Duration = Duration::from_millis(10);
+/// How often a starting helper or a draining proxy is asked.
+pub(crate) const HELPER_POLL: Duration = Duration::from_millis(10);
 
 /// How often a proxy is asked whether the longer requests of a removed task have ended.
 pub(crate) const PROXY_BUSY_POLL: Duration = Duration::from_millis(200);
 
-/// The pause between starts of the proxy, and between looks at those that are stopping.
-pub(crate) const PROXY_RETRY: Duration = Duration::from_secs(1);
+/// The pause between starts of a helper, and between looks at the proxies that are stopping.
+pub(crate) const HELPER_RETRY: Duration = Duration::from_secs(1);
 
-/// The size of each of the two files of the proxy's own output.
-pub(crate) const PROXY_LOG_BYTES: u64 = 64 << 10;
+/// The size of each of the two files of a helper's own output.
+pub(crate) const HELPER_LOG_BYTES: u64 = 64 << 10;
+
+/// How often the tunnel is asked for its status, and how soon a failure to start it is retried.
+pub(crate) const TUNNEL_POLL: Duration = Duration::from_secs(1);
+
+/// How long a restarted daemon leaves the tunnel alone while it lacks the peers of a network. They are normally set at
+/// once from the saved assignments, but never for a network that is no longer assigned.
+pub(crate) const TUNNEL_PEERS_WAIT: Duration = Duration::from_secs(15);
 
 /// Snapshots that are taken or sent at once. Each keeps a core and a disk busy.
 pub(crate) const SNAPSHOTS_AT_ONCE: usize = 4;

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{
-    PROXY_APPLY_WAIT, PROXY_BUSY_POLL, PROXY_POLL, PROXY_RETRY, PROXY_TIMEOUT, REQUEST_QUEUE_CAPACITY,
+    PROXY_APPLY_WAIT, PROXY_BUSY_POLL, HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT, REQUEST_QUEUE_CAPACITY,
 };
 pub use process::PROXY_DIRECTORY;
 pub(crate) use process::Processes;
@@ -152,9 +152,9 @@ impl ProxySupervisor {
             let is_busy = !self.busy_tasks.borrow().is_empty();
             let is_unfinished = is_busy || self.error.is_some() || self.processes.has_others();
             let period = match (is_draining, is_busy) {
-                (true, _) => PROXY_POLL,
+                (true, _) => HELPER_POLL,
                 (false, true) => PROXY_BUSY_POLL,
-                (false, false) => PROXY_RETRY,
+                (false, false) => HELPER_RETRY,
             };
             let mut pause = std::pin::pin!(sleep(period));
             loop {
@@ -230,7 +230,7 @@ impl ProxySupervisor {
             .channel
             .as_mut()
             .ok_or_else(|| io::Error::other(self.error.as_deref().unwrap_or("it has not received any routes")))?;
-        let outcome = timeout(PROXY_TIMEOUT, channel.call(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let outcome = timeout(HELPER_TIMEOUT, channel.call(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         if outcome.as_ref().is_ok_and(|reply| reply.is_urgent) {
             self.urgent.notify_one();
         }

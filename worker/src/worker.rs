@@ -27,6 +27,7 @@ use crate::data_jobs::{BackupEntry, Copies, JobRunner, Restic, SwarmState};
 use crate::executor::{
     ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskContainers, TaskShutdown, key_of,
 };
+use crate::helper::Helper;
 use crate::history::{History, HistorySampler};
 use crate::image_collection::ImageCollector;
 use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, LOAD_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY};
@@ -37,6 +38,7 @@ use crate::peer_images::PeerImages;
 use crate::proxy::{Processes, ProxyHandle, ProxySupervisor};
 use crate::session::{Announcer, watch_disks};
 use crate::state::StateFiles;
+use crate::tunnel::{TUNNEL_DIRECTORY, TUNNEL_PROGRAM, TunnelSupervisor, remove_tunnels};
 use crate::{SwarmSession, WorkerConfig, WorkerError, WorkerEvent};
 
 /// The worker. Its images and containers can be queried at once; everything else waits for [`Worker::run`].
@@ -75,6 +77,7 @@ struct Parts {
     archive: LogArchive,
     history: History,
     proxy: ProxyHandle,
+    tunnel: Helper,
     swarm_state: SwarmState,
 }
 
@@ -185,7 +188,6 @@ impl Membership {
             prefer_offline: self.config.prefer_offline_image,
         };
         let scope = networks.actor().clone();
-        let tunnel_keys = scope.tunnel_keys();
         let attachments = saved.assignments.as_ref().map(|set| set.attachments.clone()).unwrap_or_default();
         let attachment_requests =
             self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
@@ -229,13 +231,14 @@ impl Membership {
             health: health.subscribe(),
             load: load.clone(),
             announcer: self.parts.announcer.clone(),
-            tunnel_keys,
+            tunnel_keys: scope.tunnel_keys(),
             logs: containers,
             attachment_requests,
             assignments: self.parts.assignments.clone(),
             events: self.events.clone(),
         };
         let (actor, driver) = Driver::new(parts, saved);
+        self.driver.spawn(boxed(TunnelSupervisor::new(self.parts.tunnel.clone(), scope.clone()).run()));
         self.driver.spawn(boxed(actor.run()));
         if let Err(error) = driver.serve(session).await {
             // This fails only if the network thread has exited, in which case the scope is already closed.
@@ -316,7 +319,7 @@ impl Membership {
         self.parts.cluster_volumes.leave();
         self.swarm = None;
 
-        // The driver stops after its reply.
+        // The driver stops after its reply, and the tunnel's supervisor with the networks.
         while self.driver.join_next().await.is_some() {}
         self.parts.forget_swarm().await;
         abandon_moves(&self.parts.containers).await.map_err(WorkerError::Containers)
@@ -336,6 +339,9 @@ impl Parts {
         self.archive.clear().await;
         self.history.clear().await;
         self.proxy.apply(&Default::default()).await;
+        if let Err(error) = remove_tunnels(&self.tunnel, None).await {
+            tracing::error!(%error, "failed to stop the tunnel for encrypted networks");
+        }
     }
 
     fn open(config: &WorkerConfig) -> Result<(Self, Supervisor, ProxySupervisor), WorkerError> {
@@ -386,6 +392,7 @@ impl Parts {
         let parts = Self {
             images,
             proxy,
+            tunnel: Helper::new(containers.keeper().clone(), &config.exec_root, TUNNEL_DIRECTORY, TUNNEL_PROGRAM),
             archive,
             history: History::new(&config.data_root),
             containers,

@@ -90,19 +90,20 @@ impl Executor {
         test_reply_hooks(&mut self.spares.take()?, use_egress_hook)
     }
 
-    /// Creates a persistent TAP device with this MAC address, unless it exists.
+    /// Creates a persistent TAP device with this MAC address, unless it exists. Returns whether it is new.
     ///
     /// A TAP device always starts with a random address, which udev may replace at any later moment. It is therefore
     /// created in a throwaway namespace, where udev does not see it, and moved here once it has its own.
-    pub(super) fn create_tap(&mut self, name: &str, mac: MacAddress) -> io::Result<()> {
+    pub(super) fn create_tap(&mut self, name: &str, mac: MacAddress) -> io::Result<bool> {
         if self.routes.find_link(name)?.is_some() {
-            return Ok(());
+            return Ok(false);
         }
         let mut scratch = self.spares.take()?;
         scratch.within(|| TunQueue::open(name).map(drop))?;
         let addressed = scratch.routes.queue(&Step::Mac { name: name.to_owned(), mac }, 0, None);
         addressed.and_then(|()| scratch.routes.flush()).map_err(|failure| failure.error)?;
-        scratch.routes.move_link(name, &fs::File::open("/proc/thread-self/ns/net")?.into())
+        scratch.routes.move_link(name, &fs::File::open("/proc/thread-self/ns/net")?.into())?;
+        Ok(true)
     }
 
     /// Checks that a macvlan or ipvlan interface can be created on `parent`. Tests this in a throwaway namespace.

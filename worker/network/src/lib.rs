@@ -79,7 +79,7 @@ pub use resolver::{DnsSockets, ResolverSockets};
 pub use state::gateway_bridge_capacity;
 pub use traffic::count_traffic;
 pub use tunnel_keys::TunnelKeys;
-pub use wireguard::check_tunnel_keys;
+pub use wireguard::{Tunnel, TunnelConfig, TunnelSetup, TunnelStatus, check_tunnel_keys};
 #[doc(hidden)]
 pub use {
     resolver::fuzz::dns_responses,

@@ -114,11 +114,10 @@ pub(super) const TUNNEL_STOP_WAIT: Duration = Duration::from_millis(200);
 /// How often the WireGuard session timers run: a quarter of the longest interval that the library allows.
 pub(super) const TUNNEL_TIMER_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The interval between probes of whether the host firewall accepts packets from the tunnel. A problem is reported
-/// after two.
+/// How long the tunnel's probes must go missing before the host firewall is reported to drop its packets.
 pub(super) const TUNNEL_FIREWALL_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The initial handshake retry delay. A restarting daemon is back within this time.
+/// The initial handshake retry delay. A peer that replaces its tunnel is back within this time.
 pub(super) const TUNNEL_HANDSHAKE_RETRY_MIN: Duration = Duration::from_millis(500);
 
 /// The maximum handshake retry delay. A partitioned host reconnects within this time, and 1,000 unreachable peers cost
@@ -128,8 +127,7 @@ pub(super) const TUNNEL_HANDSHAKE_RETRY_MAX: Duration = Duration::from_secs(2);
 /// The keepalive interval for each peer, in seconds. 1,000 peers cost 1% of a core.
 pub(super) const TUNNEL_KEEPALIVE: u16 = 3;
 
-/// A peer is unreachable after this long without a packet. That is two lost keepalives, and longer than a daemon
-/// restart.
+/// A peer is unreachable after this long without a packet. That is two lost keepalives.
 pub(super) const TUNNEL_PEER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The handshake rate above which senders must prove their address with a cookie. Each handshake costs about 100

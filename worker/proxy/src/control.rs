@@ -1,6 +1,6 @@
-//! The protocol between the daemon and its proxy, which are always the same program.
+//! The protocol between the daemon and its proxy, which are always the same program. The tunnel uses its [`Channel`] too.
 //!
-//! A connection begins with one byte that carries the listening sockets. Then each request gets one reply. Messages have a
+//! A connection begins with one byte that carries descriptors. Then each request gets one reply. Messages have a
 //! tag byte and a length of four bytes before them. Between replies, the proxy may send a tag alone to ask for a sample.
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -19,7 +19,7 @@ use shoal_proto::model::{LoadReport, RouteDiff, ServiceId, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
-use crate::limits::{LATENCY_BOUNDS_MS, MESSAGE_BYTES_MAX};
+use crate::limits::{DESCRIPTORS_MAX, LATENCY_BOUNDS_MS, MESSAGE_BYTES_MAX};
 
 const MESSAGE: u8 = 0;
 const URGENT: u8 = 1;
@@ -91,12 +91,14 @@ pub struct LogEntry {
 pub struct Channel(pub UnixStream);
 
 impl Channel {
-    /// Sends the sockets for HTTP and HTTPS.
-    pub async fn send_listeners(&self, listeners: [BorrowedFd<'_>; 2]) -> io::Result<()> {
+    /// The proxy's are the sockets for HTTP and HTTPS.
+    pub async fn send_descriptors(&self, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let send = || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
             let mut rights = SendAncillaryBuffer::new(&mut space);
-            rights.push(SendAncillaryMessage::ScmRights(&listeners));
+            if !rights.push(SendAncillaryMessage::ScmRights(descriptors)) {
+                return Err(io::Error::other(format!("{} descriptors are too many", descriptors.len())));
+            }
             Ok(sendmsg(&self.0, &[IoSlice::new(&[0])], &mut rights, SendFlags::NOSIGNAL).map(drop)?)
         };
         self.0.async_io(Interest::WRITABLE, send).await
@@ -120,27 +122,27 @@ impl Channel {
         self.0.write_u8(URGENT).await
     }
 
-    pub(crate) async fn receive_listeners(&self) -> io::Result<Vec<OwnedFd>> {
+    pub async fn receive_descriptors(&self) -> io::Result<Vec<OwnedFd>> {
         let receive = || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
             let mut rights = RecvAncillaryBuffer::new(&mut space);
             recvmsg(&self.0, &mut [IoSliceMut::new(&mut [0])], &mut rights, RecvFlags::CMSG_CLOEXEC)?;
             match rights.drain().next() {
-                Some(RecvAncillaryMessage::ScmRights(listeners)) => Ok(listeners.collect()),
-                _ => Err(io::ErrorKind::UnexpectedEof.into()),
+                Some(RecvAncillaryMessage::ScmRights(descriptors)) => Ok(descriptors.collect()),
+                _ => Ok(Vec::new()),
             }
         };
         self.0.async_io(Interest::READABLE, receive).await
     }
 
-    pub(crate) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
+    pub async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {
         let bytes = codec::encode(message).map_err(io::Error::other)?;
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         self.0.write_all(&[&[MESSAGE][..], &length.to_be_bytes(), &bytes].concat()).await
     }
 
     /// Reads a message after its tag.
-    pub(crate) async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+    pub async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let length = self.0.read_u32().await?;
         if length > MESSAGE_BYTES_MAX {
             return Err(io::Error::other(format!("a message of {length} bytes is too large")));

@@ -107,3 +107,6 @@ pub(crate) const PASSWORD_CHECKS_MAX: usize = 64;
 
 /// The size of a message between the daemon and the proxy.
 pub(crate) const MESSAGE_BYTES_MAX: u32 = 128 << 20;
+
+/// The descriptors at the start of a connection. The tunnel has the most: four queues and four sockets.
+pub(crate) const DESCRIPTORS_MAX: usize = 8;

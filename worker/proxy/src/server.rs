@@ -102,7 +102,7 @@ struct Server {
 impl Server {
     async fn answer(&mut self, mut channel: Channel) -> io::Result<()> {
         let shared = Arc::clone(&self.acceptor.shared);
-        let mut listeners = channel.receive_listeners().await?;
+        let mut listeners = channel.receive_descriptors().await?;
         let mut records = RouteTable::default();
         let urgent = Arc::clone(&shared.table.load().urgent);
         loop {

@@ -1,6 +1,7 @@
 //! Handles to the network actor. Each method sends it a job and returns once the change is applied in the kernel.
 
 use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
@@ -17,7 +18,7 @@ use crate::port_traffic::PortCounters;
 use crate::{
     Attachment, AttachmentNetwork, BridgeLink, Endpoint, EndpointRequest, Fallbacks, LocalNetwork, NetworkConfig,
     NetworkError, NetworkPlanInput, NetworkScope, Peer, ProbeSockets, PublishedService, ResolverSockets, SwarmConfig,
-    TunnelKeys, VirtualService,
+    TunnelConfig, TunnelKeys, TunnelSetup, TunnelStatus, VirtualService,
 };
 
 /// The network thread of a daemon. It ends when this handle and all its [`Networks`] are dropped.
@@ -77,6 +78,7 @@ impl NetworkActor {
             actor: self.clone(),
             scope,
             tunnel_keys: notifications.keys.subscribe(),
+            tunnel_setup: notifications.tunnel_setup.subscribe(),
             unreachable_peers: notifications.unreachable_peers.subscribe(),
             tunnel_blocked: notifications.tunnel_blocked.subscribe(),
             port_conflicts: notifications.port_conflicts.subscribe(),
@@ -101,6 +103,7 @@ pub struct Networks {
     actor: NetworkActor,
     scope: NetworkScope,
     tunnel_keys: TunnelKeys,
+    tunnel_setup: watch::Receiver<Option<Arc<TunnelSetup>>>,
     unreachable_peers: watch::Receiver<SortedSet<IpAddr>>,
     tunnel_blocked: watch::Receiver<bool>,
     port_conflicts: watch::Receiver<SortedSet<String>>,
@@ -111,6 +114,26 @@ impl Networks {
     #[must_use]
     pub fn tunnel_keys(&self) -> TunnelKeys {
         self.tunnel_keys.clone()
+    }
+
+    /// Watches what the WireGuard tunnel must do, which is `None` while no network needs it. Closes with the scope.
+    #[must_use]
+    pub fn tunnel_setup(&self) -> watch::Receiver<Option<Arc<TunnelSetup>>> {
+        self.tunnel_setup.clone()
+    }
+
+    /// Opens the descriptors for a new [`Tunnel`](crate::Tunnel). They take packets away from a running one.
+    ///
+    /// # Errors
+    /// Fails if the device is gone or the port is in use.
+    pub async fn open_tunnel(&self, config: TunnelConfig) -> Result<Vec<OwnedFd>, NetworkError> {
+        self.call(move |actor, _| actor.open_tunnel(&config)).await
+    }
+
+    /// Passes on the tunnel's latest status, for key rotation and the reports of faults.
+    pub async fn set_tunnel_status(&self, status: TunnelStatus) {
+        // Without the network thread, nothing needs it.
+        let _stopped = self.actor.jobs.send(Box::new(move |actor: &mut Actor| actor.set_tunnel_status(status))).await;
     }
 
     /// Watches the hosts that do not respond through the WireGuard tunnel.

@@ -45,7 +45,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::config::Tag;
 use super::executor::Executor;
 use super::firewall::ReplyHook;
-use super::limits::{TUNNEL_FIREWALL_PROBE_INTERVAL, VERIFY_PERIOD};
+use super::limits::VERIFY_PERIOD;
 use super::plan::{OverlayRecord, PeerTable};
 use super::ports::HeldPort;
 use super::state::EndpointRecord;
@@ -98,8 +98,6 @@ impl Actor {
         let mut verify = interval(self.config.verify_period.unwrap_or(VERIFY_PERIOD));
         let is_periodic = self.config.verify_period.is_some();
         verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut firewall_probe = interval(TUNNEL_FIREWALL_PROBE_INTERVAL);
-        firewall_probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let open_scopes = self.scopes.len();
             tokio::select! {
@@ -112,7 +110,6 @@ impl Actor {
                         path.reapply_vips();
                     }
                 }
-                _ = firewall_probe.tick() => self.probe_firewall(),
                 _ = verify.tick(), if is_periodic && open_scopes > 0 => {
                     self.verify_periodically();
                     self.rotate_keys();

@@ -206,9 +206,11 @@ impl Actor {
         Ok(state.data_path_addr)
     }
 
-    /// Restarts the tunnels of adopted overlay networks. `previous` is the data path address of the earlier run.
+    /// Resumes the tunnels of adopted overlay networks. `previous` is the data path address of the earlier run.
     fn resume_overlays(&mut self, previous: Option<IpAddr>) -> Result<(), NetworkError> {
         self.swarm_path()?.update_ping_responders();
+        let encrypted = self.networks.values().filter(|network| network.spec.encrypted);
+        self.tunnel.adopted = encrypted.map(|network| network.spec.id).collect();
         if previous.is_some_and(|before| before != self.swarm.data_path_addr) {
             self.recreate_tunnels()?;
         }

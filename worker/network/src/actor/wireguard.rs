@@ -1,20 +1,22 @@
-//! Manages the WireGuard tunnel for encrypted networks, and this node's keys. The tunnel exists only while the host has
-//! an encrypted network.
+//! Manages the device of the WireGuard tunnel for encrypted networks, and this node's keys. Publishes what the tunnel's
+//! process must do, and receives its status. The tunnel exists only while the host has an encrypted network.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_proto::model::NetworkId;
+use shoal_proto::model::{NetworkId, TunnelKey};
 
 use super::start::{kernel, underlay_link, underlay_mtu};
 use super::{Actor, DataPath};
 use crate::firewall::TunnelGuard;
-use crate::limits::{IPV6_MTU, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVERHEAD_V6};
-use crate::notifications::Notifications;
-use crate::plan::{NetworkPlan, TunnelDevice, Underlay, tunnel_plan, tunnel_removal};
+use crate::limits::{IPV6_MTU, TUNNEL_FIREWALL_PROBE_INTERVAL, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVERHEAD_V6};
+use crate::notifications::{Notifications, publish};
+use crate::plan::{NetworkPlan, OverlayRecord, TunnelDevice, Underlay, tunnel_plan, tunnel_removal};
 use crate::traffic::bytes_received;
-use crate::wireguard::{DEVICE_MAC, KeyStep, Keyring, Tunnel, TunnelConfig, TunnelPeer};
+use crate::wireguard::{DEVICE_MAC, KeyStep, Keyring, TunnelConfig, TunnelPeer, TunnelSetup, TunnelStatus, open_descriptors};
 use crate::{NetworkError, Peer, SwarmConfig};
 
 /// The network thread's WireGuard state.
@@ -23,13 +25,16 @@ pub(super) struct TunnelState {
     /// `None` outside a swarm.
     keyring: Option<Keyring>,
     notifications: Notifications,
-    engine: Option<Tunnel>,
-    /// The device's configuration, while the tunnel is up.
-    device: Option<TunnelDevice>,
+    /// The configurations of the device and of the process, while the tunnel is up.
+    up: Option<(TunnelDevice, TunnelConfig)>,
     /// The peers on each encrypted network.
     peers: SortedMap<NetworkId, Vec<TunnelPeer>>,
-    /// The VNI of the last firewall probe, and its VXLAN interface's received-bytes counter before the probe.
-    last_probe: Option<(u32, u64)>,
+    /// The encrypted networks of an earlier run whose peers have not been set again.
+    pub(super) adopted: SortedSet<NetworkId>,
+    /// The keys with which every peer has a session.
+    ready_keys: Vec<TunnelKey>,
+    /// The received-bytes counter of the probed VXLAN interface, and when it was read.
+    last_count: Option<(u64, Instant)>,
 }
 
 impl TunnelState {
@@ -43,14 +48,29 @@ impl TunnelState {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.engine.is_some()
+        self.up.is_some()
+    }
+
+    /// Records the status of the process. Reports a firewall if the `probed` VXLAN interface receives nothing.
+    fn set_status(&mut self, status: TunnelStatus, probed: Option<&str>) {
+        self.ready_keys = status.ready_keys;
+        publish(&self.notifications.unreachable_peers, status.unreachable);
+        if status.has_probed && self.last_count.is_some_and(|(_, at)| at.elapsed() < TUNNEL_FIREWALL_PROBE_INTERVAL) {
+            return;
+        }
+        let count = if status.has_probed { probed.and_then(|link| bytes_received(link).ok()) } else { None };
+        let is_blocked = self.last_count.is_some_and(|(before, _)| Some(before) == count);
+        publish(&self.notifications.tunnel_blocked, is_blocked);
+        self.last_count = count.map(|count| (count, Instant::now()));
     }
 }
 
 impl Actor {
-    /// Starts the tunnel unless it is already up.
+    /// Creates or adopts the tunnel's device, unless it is already up.
     pub(super) fn ensure_tunnel(&mut self, data_path_port: u16) -> Result<(), NetworkError> {
         if self.tunnel.is_up() {
+            // This network may be the one to probe from now on.
+            self.publish_tunnel();
             return Ok(());
         }
         let address = self.swarm.data_path_addr;
@@ -74,19 +94,21 @@ impl Actor {
             vxlan_port: TunnelDevice::inner_port(data_path_port),
             unfragmented_max: unfragmented_max as usize,
         };
-        self.executor
-            .create_tap(&config.device, DEVICE_MAC)
-            .map_err(kernel("create the device for encrypted networks"))?;
-        let engine = Tunnel::start(&config, self.tunnel.notifications.unreachable_peers.clone());
-        let engine = engine.map_err(kernel("start the tunnel for encrypted networks"))?;
+        let is_new = self.executor.create_tap(&config.device, DEVICE_MAC);
+        // A port that is in use must fail the network. On an existing device, this test would take packets away.
+        if is_new.map_err(kernel("create the device for encrypted networks"))?
+            && let Err(error) = open_descriptors(&config)
+        {
+            self.executor.perform(&tunnel_removal(&config.device))?;
+            return Err(kernel("start the tunnel for encrypted networks")(error));
+        }
         if let Err(error) = self.executor.perform(&tunnel_plan(&device_config)) {
-            drop(engine);
             self.executor.perform(&tunnel_removal(&device_config.device))?;
             return Err(error);
         }
         tracing::info!(device = device_config.device, address = %device_config.address, "the tunnel for encrypted networks is up");
-        (self.tunnel.engine, self.tunnel.device) = (Some(engine), Some(device_config));
-        self.set_tunnel_peers();
+        self.tunnel.up = Some((device_config, config));
+        self.publish_tunnel();
         Ok(())
     }
 
@@ -101,8 +123,9 @@ impl Actor {
 
     /// Stops the tunnel, which also deletes the VXLAN interfaces on top of it. The peer list is kept.
     pub(super) fn stop_tunnel(&mut self) -> Result<(), NetworkError> {
-        self.tunnel.device = None;
-        if self.tunnel.engine.take().is_some() {
+        if self.tunnel.up.take().is_some() {
+            self.publish_tunnel();
+            self.set_tunnel_status(TunnelStatus::default());
             self.executor.perform(&tunnel_removal(&self.tag.tunnel()))?;
         }
         Ok(())
@@ -111,8 +134,8 @@ impl Actor {
     /// Returns the desired configuration of the tunnel device. If the device is not in `present`, stops the tunnel
     /// instead. Its VXLAN interfaces were deleted with it, and recreating them restarts the tunnel.
     pub(super) fn desired_tunnel_plan(&mut self, present: &SortedSet<String>) -> Result<NetworkPlan, NetworkError> {
-        match &self.tunnel.device {
-            Some(device_config) if present.contains(&device_config.device) => Ok(tunnel_plan(device_config)),
+        match &self.tunnel.up {
+            Some((device_config, _)) if present.contains(&device_config.device) => Ok(tunnel_plan(device_config)),
             _ => self.stop_tunnel().map(|()| NetworkPlan::default()),
         }
     }
@@ -126,19 +149,22 @@ impl Actor {
         }
     }
 
-    /// Reports whether the host firewall dropped the last probe packet, and sends another.
-    pub(super) fn probe_firewall(&mut self) {
-        let mut encrypted = self.networks.values().filter(|network| network.spec.encrypted);
-        let vxlan = encrypted.find_map(|network| Some((network.spec.vni, network.tunnel.as_ref()?)));
-        let probe = vxlan.zip(self.tunnel.engine.as_ref()).and_then(|((vni, device), engine)| {
-            let probe = bytes_received(device).and_then(|bytes| engine.send_firewall_probe(vni).map(|()| (vni, bytes)));
-            probe.inspect_err(|error| tracing::debug!(%error, "failed to probe the host firewall")).ok()
+    /// Opens the descriptors for a new process. Never creates the device, which would lack its configuration.
+    pub(super) fn open_tunnel(&mut self, config: &TunnelConfig) -> Result<Vec<OwnedFd>, NetworkError> {
+        let opened = self.executor.routes.find_link(&config.device).and_then(|link| match link {
+            Some(_) => open_descriptors(config),
+            None => Err(std::io::Error::other("its device was deleted")),
         });
-        let filtered = std::mem::replace(&mut self.tunnel.last_probe, probe) == probe && probe.is_some();
-        self.tunnel
-            .notifications
-            .tunnel_blocked
-            .send_if_modified(|known| std::mem::replace(known, filtered) != filtered);
+        opened.map_err(kernel("start the tunnel for encrypted networks"))
+    }
+
+    pub(super) fn set_tunnel_status(&mut self, status: TunnelStatus) {
+        let probed = self.probed_network().and_then(|network| network.tunnel.clone());
+        self.tunnel.set_status(status, probed.as_deref());
+    }
+
+    fn probed_network(&self) -> Option<&OverlayRecord> {
+        self.networks.values().find(|network| network.spec.encrypted && network.tunnel.is_some())
     }
 
     /// Sets the peers of an encrypted network.
@@ -153,23 +179,21 @@ impl Actor {
         let tunnel_peers: Vec<TunnelPeer> = tunnel_peers.collect();
         if self.tunnel.peers.get(&network) != Some(&tunnel_peers) {
             self.tunnel.peers.insert(network, tunnel_peers);
-            self.set_tunnel_peers();
+            self.tunnel.adopted.remove(&network);
+            self.publish_tunnel();
         }
     }
 
     pub(super) fn remove_network_tunnel_peers(&mut self, network: NetworkId) {
-        if self.tunnel.peers.remove(&network).is_some() {
-            self.set_tunnel_peers();
-        }
+        self.tunnel.peers.remove(&network);
+        self.tunnel.adopted.remove(&network);
+        self.publish_tunnel();
     }
 
     /// Advances key rotation by one step, if one is due.
     pub(super) fn rotate_keys(&mut self) {
-        let TunnelState { keyring: Some(keyring), notifications, engine, .. } = &mut self.tunnel else { return };
-        let is_ready = match (keyring.next(), engine) {
-            (Some(next), Some(engine)) => engine.is_ready_with(next),
-            _ => true,
-        };
+        let TunnelState { keyring: Some(keyring), notifications, up, ready_keys, .. } = &mut self.tunnel else { return };
+        let is_ready = up.is_none() || keyring.next().is_none_or(|next| ready_keys.contains(&next));
         let now = now();
         let step = keyring.step(now, self.swarm.tunnel_key_age, notifications.keys.is_acknowledged() && is_ready);
         if step == KeyStep::Keep {
@@ -179,7 +203,7 @@ impl Actor {
             Ok(()) => {
                 tracing::info!(?step, "rotating the tunnel key");
                 notifications.keys.publish(keyring.public());
-                self.set_tunnel_peers();
+                self.publish_tunnel();
             }
             Err(error) => tracing::warn!(%error, "failed to rotate the tunnel key"),
         }
@@ -191,18 +215,22 @@ impl Actor {
         removed.map_err(|source| NetworkError::File { path: self.swarm.tunnel_keys.clone(), source })
     }
 
-    fn set_tunnel_peers(&self) {
-        let TunnelState { keyring: Some(keyring), engine: Some(engine), peers, .. } = &self.tunnel else {
-            return;
-        };
+    fn publish_tunnel(&self) {
+        let TunnelState { keyring: Some(keyring), notifications, up, peers, adopted, .. } = &self.tunnel else { return };
         let all: SortedMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
-        let all: Vec<TunnelPeer> = all.into_values().cloned().collect();
-        engine.set_peers(keyring.own(), &all);
+        let setup = up.as_ref().map(|(_, config)| TunnelSetup {
+            config: config.clone(),
+            has_all_peers: adopted.is_empty(),
+            secrets: keyring.secrets(),
+            peers: all.into_values().cloned().collect(),
+            probed_vni: self.probed_network().map(|network| network.spec.vni),
+        });
+        publish(&notifications.tunnel_setup, setup.map(Arc::new));
     }
 }
 
 impl DataPath<'_> {
-    /// Returns the rule that accepts encrypted networks' VXLAN packets only from the tunnel device.
+    /// Returns the rule that confines encrypted networks' VXLAN packets to the tunnel device.
     pub(super) fn tunnel_guard(&self) -> Option<TunnelGuard> {
         let network = self.networks.values().find(|network| network.spec.encrypted && network.tunnel.is_some())?;
         let port = TunnelDevice::inner_port(network.spec.data_path_port);

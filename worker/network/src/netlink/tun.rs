@@ -6,7 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 
 use nix::libc::{self, IFF_MULTI_QUEUE, IFF_NO_PI, IFF_TAP, IFF_VNET_HDR, c_int, c_ulong, ifreq};
@@ -30,7 +30,7 @@ pub(crate) struct TunQueue {
 
 impl TunQueue {
     /// Opens a queue of the device in the calling thread's network namespace, and creates the device if necessary.
-    pub(crate) fn open(name: &str) -> io::Result<Self> {
+    pub(crate) fn open(name: &str) -> io::Result<OwnedFd> {
         let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun")?;
         let descriptor = file.as_raw_fd();
         let mut request = request_for(name)?;
@@ -39,8 +39,15 @@ impl TunQueue {
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETIFF, &raw mut request) })?;
         // SAFETY: as above; the argument is a number.
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETPERSIST, 1 as c_ulong) })?;
+        Ok(file.into())
+    }
+
+    /// Enables the offloads of an open queue, which needs no privileges.
+    pub(crate) fn new(queue: OwnedFd) -> io::Result<Self> {
+        let file = File::from(queue);
+        let descriptor = file.as_raw_fd();
         let header = HEADER;
-        // SAFETY: as above; the kernel reads one `c_int`.
+        // SAFETY: the descriptor is open, and the kernel reads one `c_int`.
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETVNETHDRSZ, &raw const header) })?;
         let mut supports_gso = true;
         let candidates = [CHECKSUMS | TCP_SEGMENTS | UDP_SEGMENTS | TUNNELLED, CHECKSUMS];
@@ -71,10 +78,14 @@ impl TunQueue {
         (&self.file).write(frame).map(drop)
     }
 
-    /// Waits up to `milliseconds` for a frame. Returns whether one is ready.
+    /// Waits up to `milliseconds` for a frame. Returns whether one is ready, and fails if the device was deleted.
     pub(crate) fn wait(&self, milliseconds: u16) -> io::Result<bool> {
         let mut polled = [PollFd::new(self.file.as_fd(), PollFlags::POLLIN)];
-        Ok(poll(&mut polled, PollTimeout::from(milliseconds))? > 0)
+        let is_ready = poll(&mut polled, PollTimeout::from(milliseconds)).is_ok_and(|count| count > 0);
+        if polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLERR)) {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        Ok(is_ready)
     }
 }
 

@@ -1,10 +1,11 @@
 //! The tunnel's threads: two per queue, and one for the session timers.
 //!
-//! Owns the device's queues and the sockets. Plans configure the device's address and routes, and the network thread
-//! supplies the peers. Invariant: dropping the tunnel joins all of its threads.
+//! They run in a process of their own, which needs no privileges: the network thread opens the device's queues and the
+//! sockets for it. Invariant: dropping the tunnel joins all of its threads.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::Ipv6Addr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -12,38 +13,22 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use shoal_collections::SortedSet;
-use shoal_proto::model::TunnelKey;
-use tokio::sync::watch;
 
 use super::firewall_probe::probe_frame;
 use super::peers::SessionTable;
 use super::session::{MESSAGE_MAX, OwnKey};
 use super::socket::TunnelSocket;
-use super::{TunnelPeer, inbound, outbound};
+use super::{TunnelConfig, TunnelSetup, TunnelStatus, inbound, outbound};
 use crate::limits::{TUNNEL_QUEUES_MAX, TUNNEL_TIMER_INTERVAL};
 use crate::netlink::TunQueue;
 
-/// The tunnel's static configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TunnelConfig {
-    /// The TAP device.
-    pub(crate) device: String,
-    /// The UDP address on which to receive from peers.
-    pub(crate) listen: SocketAddr,
-    /// This host's address in the tunnel.
-    pub(crate) address: Ipv6Addr,
-    /// Port of the VXLAN packets in the tunnel.
-    pub(crate) vxlan_port: u16,
-    /// The size in bytes of the largest inner packet that crosses the underlay unfragmented.
-    pub(crate) unfragmented_max: usize,
-}
-
 /// A running user-space WireGuard tunnel.
 #[derive(Debug)]
-pub(crate) struct Tunnel {
+pub struct Tunnel {
     shared: Arc<Shared>,
     queues: Vec<Arc<TunQueue>>,
     threads: Vec<JoinHandle<()>>,
+    probed_vni: Option<u32>,
 }
 
 /// The state shared by the tunnel's threads.
@@ -54,8 +39,6 @@ pub(super) struct Shared {
     pub(super) unfragmented_max: usize,
     table: ArcSwap<SessionTable>,
     stopping: AtomicBool,
-    /// Publishes the hosts that do not respond.
-    unreachable_peers: watch::Sender<SortedSet<IpAddr>>,
 }
 
 impl Shared {
@@ -68,27 +51,40 @@ impl Shared {
     }
 }
 
+/// Opens a queue of the device and a socket for each pair of threads, in the calling thread's network namespace. They
+/// take their share of the packets at once, also from a tunnel that is still running.
+pub(crate) fn open_descriptors(config: &TunnelConfig) -> io::Result<Vec<OwnedFd>> {
+    let count = std::thread::available_parallelism().map_or(1, usize::from).min(TUNNEL_QUEUES_MAX);
+    let mut descriptors = Vec::new();
+    for _ in 0..count {
+        descriptors.push(TunQueue::open(&config.device)?);
+        descriptors.push(TunnelSocket::bind(config.listen)?);
+    }
+    Ok(descriptors)
+}
+
 impl Tunnel {
-    /// Starts the threads in the calling thread's network namespace. Hosts that do not respond are published on
-    /// `unreachable_peers`.
-    pub(crate) fn start(
-        config: &TunnelConfig,
-        unreachable_peers: watch::Sender<SortedSet<IpAddr>>,
-    ) -> io::Result<Self> {
-        let count = std::thread::available_parallelism().map_or(1, usize::from).min(TUNNEL_QUEUES_MAX);
+    /// Starts the threads on the descriptors from [`Networks::open_tunnel`](crate::Networks::open_tunnel).
+    ///
+    /// # Errors
+    /// Fails if there are no descriptors, or a thread cannot be started.
+    pub fn start(setup: &TunnelSetup, descriptors: Vec<OwnedFd>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
-            address: config.address,
-            vxlan_port: config.vxlan_port,
-            unfragmented_max: config.unfragmented_max,
+            address: setup.config.address,
+            vxlan_port: setup.config.vxlan_port,
+            unfragmented_max: setup.config.unfragmented_max,
             table: ArcSwap::from_pointee(SessionTable::numbered_from(rand::random())),
             stopping: AtomicBool::new(false),
-            unreachable_peers,
         });
-        let mut tunnel = Self { shared: Arc::clone(&shared), queues: Vec::new(), threads: Vec::new() };
+        let mut tunnel = Self { shared: Arc::clone(&shared), queues: Vec::new(), threads: Vec::new(), probed_vni: None };
+        // Packets may be waiting in the queues, and would be dropped without their peers.
+        tunnel.apply(setup)?;
         let mut sockets = Vec::new();
-        for number in 0..count {
-            let queue = Arc::new(TunQueue::open(&config.device)?);
-            let socket = Arc::new(TunnelSocket::bind(config.listen)?);
+        let mut descriptors = descriptors.into_iter();
+        while let (Some(queue), Some(socket)) = (descriptors.next(), descriptors.next()) {
+            let number = sockets.len();
+            let queue = Arc::new(TunQueue::new(queue)?);
+            let socket = Arc::new(TunnelSocket::new(socket));
             tunnel.queues.push(Arc::clone(&queue));
             sockets.push(Arc::clone(&socket));
             let parts = (Arc::clone(&shared), Arc::clone(&queue), Arc::clone(&socket));
@@ -96,31 +92,50 @@ impl Tunnel {
             let parts = (Arc::clone(&shared), queue, socket);
             tunnel.spawn(format!("tunnel-in{number}"), move || inbound::run(&parts.0, &parts.1, &parts.2))?;
         }
-        if let Some(socket) = sockets.into_iter().next() {
-            tunnel.spawn("tunnel-tend".to_owned(), move || run_timers(&shared, &socket))?;
-        }
+        let socket = sockets.into_iter().next().ok_or_else(|| io::Error::other("it has no device and no socket"))?;
+        tunnel.spawn("tunnel-tend".to_owned(), move || run_timers(&shared, &socket))?;
         Ok(tunnel)
     }
 
-    /// Sets this node's keys (the active one first) and all peers. Sessions whose keys remain are kept.
-    pub(crate) fn set_peers(&self, own: Vec<OwnKey>, peers: &[TunnelPeer]) {
-        let table = self.shared.table().replaced(own, peers);
-        self.shared.table.store(Arc::new(table));
+    /// Sets this node's keys and all peers. Sessions whose keys remain are kept.
+    ///
+    /// # Errors
+    /// Fails if a key has the wrong length.
+    pub fn apply(&mut self, setup: &TunnelSetup) -> io::Result<()> {
+        let table = self.shared.table();
+        let mut own = Vec::new();
+        for secret in &setup.secrets {
+            let key = OwnKey::new(secret.reveal().try_into().map_err(io::Error::other)?);
+            // The sessions that are kept share the rate limiter of their key.
+            own.push(table.own.iter().find(|known| known.public == key.public).cloned().unwrap_or(key));
+        }
+        self.shared.table.store(Arc::new(table.replaced(own, &setup.peers)));
+        self.probed_vni = setup.probed_vni;
         self.wake();
+        Ok(())
     }
 
-    /// Returns whether every peer has an established session with this local key.
-    pub(crate) fn is_ready_with(&self, own: TunnelKey) -> bool {
-        self.shared
-            .table()
-            .peers()
-            .all(|peer| peer.sessions.iter().any(|session| session.own == own && session.is_ready()))
-    }
-
-    /// Injects a packet for a network into the kernel as if a peer had sent it.
-    pub(crate) fn send_firewall_probe(&self, vni: u32) -> io::Result<()> {
-        let queue = self.queues.first().ok_or(io::ErrorKind::NotConnected)?;
-        queue.write(&probe_frame(self.shared.address, self.shared.vxlan_port, vni))
+    /// Returns the state of the sessions, and injects a packet into the kernel as if a peer had sent it.
+    ///
+    /// # Errors
+    /// Fails if a thread has ended, as it does when the device is deleted. The tunnel must then be replaced.
+    pub fn check(&self) -> io::Result<TunnelStatus> {
+        if self.threads.iter().any(JoinHandle::is_finished) {
+            return Err(io::Error::other("its device was deleted, or a thread has failed"));
+        }
+        let probe = self.probed_vni.map(|vni| probe_frame(self.shared.address, self.shared.vxlan_port, vni));
+        let has_probed = probe.zip(self.queues.first()).is_some_and(|(frame, queue)| queue.write(&frame).is_ok());
+        let table = self.shared.table();
+        let now = Instant::now();
+        let mut ready_keys: Vec<_> = table.own.iter().map(|own| own.public).collect();
+        let mut unreachable = SortedSet::new();
+        for peer in table.peers() {
+            ready_keys.retain(|key| peer.sessions.iter().any(|session| session.own == *key && session.is_ready()));
+            if !peer.sessions.iter().any(|session| session.is_alive(now)) {
+                unreachable.insert(peer.endpoint.ip());
+            }
+        }
+        Ok(TunnelStatus { unreachable, ready_keys, has_probed })
     }
 
     /// Wakes the timer thread so that new handshakes start immediately.
@@ -145,7 +160,6 @@ impl Drop for Tunnel {
                 tracing::error!("a tunnel thread panicked");
             }
         }
-        self.shared.unreachable_peers.send_replace(SortedSet::new());
     }
 }
 
@@ -164,11 +178,6 @@ fn run_timers(shared: &Shared, socket: &TunnelSocket) {
                 }
             }
         }
-        let unreachable_peers = table.peers().filter(|peer| !peer.sessions.iter().any(|session| session.is_alive(now)));
-        let unreachable_peers: SortedSet<IpAddr> = unreachable_peers.map(|peer| peer.endpoint.ip()).collect();
-        shared
-            .unreachable_peers
-            .send_if_modified(|known| std::mem::replace(known, unreachable_peers.clone()) != unreachable_peers);
         std::thread::park_timeout(TUNNEL_TIMER_INTERVAL);
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rand::RngCore;
 use shoal_fs::state_file::{self, Durability, unreadable};
-use shoal_proto::model::TunnelKey;
+use shoal_proto::model::{SensitiveBytes, TunnelKey};
 
 use super::session::OwnKey;
 use crate::limits::TUNNEL_KEY_SETTLED;
@@ -60,9 +60,9 @@ impl Keyring {
         self.keys.iter().map(|dated| dated.key.public).collect()
     }
 
-    /// Returns the key pairs, in the same order.
-    pub(crate) fn own(&self) -> Vec<OwnKey> {
-        self.keys.iter().map(|dated| dated.key.clone()).collect()
+    /// Returns the private keys, in the same order.
+    pub(crate) fn secrets(&self) -> Vec<SensitiveBytes> {
+        self.keys.iter().map(|dated| dated.key.secret().to_bytes().to_vec().into()).collect()
     }
 
     /// Returns the key that is replacing the active one, if any.

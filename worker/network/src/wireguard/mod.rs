@@ -1,7 +1,8 @@
 //! The tunnel for encrypted networks: user-space WireGuard between hosts, over a TAP device.
 //!
 //! Owns the threads, the sessions and this node's keys. `plan` configures the device's address and routes, and `actor`
-//! supplies the peers. boringtun implements the cryptography; this module only moves packets in and out of it.
+//! publishes a [`TunnelSetup`], which the worker passes to the process that runs the [`Tunnel`]. boringtun implements the
+//! cryptography; this module only moves packets in and out of it.
 //!
 //! On the way out, the kernel's VXLAN interface passes a GSO packet to the TAP device. `outbound` splits it with
 //! `segment`, encrypts each packet with a `session`, and sends them in one `socket` call. On the other host, `inbound`
@@ -27,17 +28,48 @@ mod socket;
 #[cfg(test)]
 mod tests;
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use shoal_proto::model::TunnelKey;
+use serde::{Deserialize, Serialize};
+use shoal_collections::SortedSet;
+use shoal_proto::model::{SensitiveBytes, TunnelKey};
 
-pub(super) use engine::{Tunnel, TunnelConfig};
+pub use engine::Tunnel;
+pub(super) use engine::open_descriptors;
 pub(super) use frame::{Checksum, DEVICE_MAC};
 pub use keyring::check_tunnel_keys;
 pub(super) use keyring::{KeyStep, Keyring};
 
+/// The desired state of the tunnel. It passes only between processes of the same program.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelSetup {
+    pub config: TunnelConfig,
+    /// False after a restart, until the peers of every adopted network are known again.
+    pub has_all_peers: bool,
+    /// This node's private keys, the active one first.
+    pub(super) secrets: Vec<SensitiveBytes>,
+    pub(super) peers: Vec<TunnelPeer>,
+    /// The network for which the host firewall is probed.
+    pub(super) probed_vni: Option<u32>,
+}
+
+/// What cannot change while a tunnel runs.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TunnelConfig {
+    /// The TAP device.
+    pub(super) device: String,
+    /// The UDP address on which to receive from peers.
+    pub(super) listen: SocketAddr,
+    /// This host's address in the tunnel.
+    pub(super) address: Ipv6Addr,
+    /// Port of the VXLAN packets in the tunnel.
+    pub(super) vxlan_port: u16,
+    /// The size in bytes of the largest inner packet that crosses the underlay unfragmented.
+    pub(super) unfragmented_max: usize,
+}
+
 /// A remote host in the tunnel.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TunnelPeer {
     /// Its address inside the tunnel.
     pub(super) address: Ipv6Addr,
@@ -45,4 +77,15 @@ pub(super) struct TunnelPeer {
     pub(super) endpoint: SocketAddr,
     /// Its public keys, the active one first.
     pub(super) keys: Vec<TunnelKey>,
+}
+
+/// What a tunnel reports. The default is the status while none runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelStatus {
+    /// The hosts that do not respond.
+    pub(super) unreachable: SortedSet<IpAddr>,
+    /// This node's keys with which every peer has an established session.
+    pub(super) ready_keys: Vec<TunnelKey>,
+    /// Whether a probe of the host firewall was just injected.
+    pub(super) has_probed: bool,
 }

@@ -15,13 +15,14 @@ use super::socket::{BYTES_MAX, SEGMENTS_MAX, TunnelSocket};
 use crate::limits::TUNNEL_STOP_WAIT;
 use crate::netlink::TunQueue;
 
-/// Forwards packets until the tunnel stops.
+/// Forwards packets until the tunnel stops or its device is deleted.
 pub(super) fn run(shared: &Shared, queue: &TunQueue, socket: &TunnelSocket) {
     let mut frame = vec![0; HEADER + PACKET_MAX];
     let mut batch = Batch::new();
     let wait = TUNNEL_STOP_WAIT.as_millis() as u16;
     while !shared.is_stopping() {
-        if !queue.wait(wait).unwrap_or(false) {
+        let Ok(is_ready) = queue.wait(wait) else { return };
+        if !is_ready {
             continue;
         }
         let table = shared.table();

@@ -30,7 +30,7 @@ pub(super) const MESSAGE_MAX: usize = 148;
 
 /// One of this node's key pairs, with its handshake rate limiter.
 #[derive(Clone)]
-pub(crate) struct OwnKey {
+pub(super) struct OwnKey {
     secret: StaticSecret,
     pub(super) public: TunnelKey,
     pub(super) limiter: Arc<RateLimiter>,

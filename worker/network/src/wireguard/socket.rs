@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::errno::Errno;
@@ -40,7 +40,7 @@ pub(super) struct Received {
 
 impl TunnelSocket {
     /// Binds a socket in the calling thread's network namespace.
-    pub(super) fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub(super) fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
         let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
         let opened = socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
         setsockopt(&opened, sockopt::ReusePort, &true)?;
@@ -51,7 +51,11 @@ impl TunnelSocket {
         setsockopt(&opened, sockopt::ReceiveTimeout, &TimeVal::new(0, TUNNEL_STOP_WAIT.as_micros() as i64))?;
         setsockopt(&opened, sockopt::UdpGroSegment, &true)?;
         bind(opened.as_raw_fd(), &SockaddrStorage::from(address))?;
-        Ok(Self { socket: UdpSocket::from(opened), use_gso: AtomicBool::new(true) })
+        Ok(opened)
+    }
+
+    pub(super) fn new(bound: OwnedFd) -> Self {
+        Self { socket: UdpSocket::from(bound), use_gso: AtomicBool::new(true) }
     }
 
     /// Receives datagrams from one sender. If `waits` is set, blocks until the receive timeout.

@@ -49,7 +49,7 @@ impl Proxy {
         let channel = Channel(UnixStream::connect(socket).await.unwrap());
         let http = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let https = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        channel.send_listeners([http.as_fd(), https.as_fd()]).await.unwrap();
+        channel.send_descriptors(&[http.as_fd(), https.as_fd()]).await.unwrap();
         let (sender, accepted) = mpsc::channel(16);
         let mut task_port = 0;
         for number in [1, 2] {

@@ -1,0 +1,166 @@
+//! Runs this program under another name in a container on the keeper, where it outlives the daemon. The proxy and the
+//! tunnel are such helpers.
+//!
+//! The container has the host's network, this program and the host's libraries, and nothing else: no capabilities and no
+//! files of the host. It listens on a Unix socket, over which the daemon passes it descriptors and its configuration.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proxy::control::Channel;
+use shoal_runtime::capability::{Capabilities, CapabilitySet};
+use shoal_runtime::client::{Keeper, KeeperError};
+use shoal_runtime::spec::{
+    BindMount, ContainerId, ContainerSpec, Layers, LogSpec, Mount, MountKind, ProcessSpec, RootFs,
+};
+use shoal_spawn::spawn_blocking;
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::limits::{HELPER_LOG_BYTES, HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT};
+
+/// No account has this ID by convention.
+const USER: u32 = 65_533;
+
+/// The containers of one helper.
+#[derive(Debug, Clone)]
+pub(crate) struct Helper {
+    keeper: Keeper,
+    /// The name of its directory in the exec root, and the beginning of its containers' names.
+    name: &'static str,
+    /// The program's path in the container, by which it knows what to be.
+    command: &'static str,
+    directory: PathBuf,
+    program: PathBuf,
+    next_start: Instant,
+}
+
+impl Helper {
+    pub(crate) fn new(keeper: Keeper, exec_root: &Path, name: &'static str, command: &'static str) -> Self {
+        let program = std::env::current_exe().unwrap_or_default();
+        Self { keeper, name, command, directory: exec_root.join(name), program, next_start: Instant::now() }
+    }
+
+    /// Returns what the names of containers have in common if they run this program file with these settings.
+    pub(crate) fn kind(&self, settings: &str) -> io::Result<String> {
+        let file = self.program.metadata()?;
+        Ok(format!("{}-{:x}-{:x}-{settings}-", self.name, file.ino(), file.mtime()))
+    }
+
+    /// Returns the containers that run. Deletes those that have exited.
+    pub(crate) async fn running(&self) -> io::Result<SortedSet<ContainerId>> {
+        let keeper = self.keeper.clone();
+        let mut all = spawn_blocking(move || keeper.list()).await?.map_err(io::Error::other)?;
+        all.retain(|state| state.id.plugin().is_some_and(|name| name.starts_with(self.name)));
+        let mut running = SortedSet::new();
+        for state in all {
+            if state.pid.is_some() {
+                running.insert(state.id);
+            } else {
+                self.delete(&state.id).await?;
+            }
+        }
+        Ok(running)
+    }
+
+    /// Kills the container if it runs.
+    pub(crate) async fn delete(&self, id: &ContainerId) -> io::Result<()> {
+        self.on_keeper(id, Keeper::delete).await?;
+        shoal_fs::remove_tree(&self.directory.join(id.as_str()))
+    }
+
+    /// Connects to one of these containers that is of this kind.
+    pub(crate) async fn adopt(&self, running: &SortedSet<ContainerId>, kind: &str) -> Option<(ContainerId, Channel)> {
+        for id in running.iter().filter(|id| id.as_str().contains(kind)) {
+            if let Ok(connected) = self.connect(id).await {
+                return Some(connected);
+            }
+        }
+        None
+    }
+
+    pub(crate) async fn start(&mut self, kind: &str) -> io::Result<(ContainerId, Channel)> {
+        sleep_until(self.next_start).await;
+        self.next_start = Instant::now() + HELPER_RETRY;
+        // The engine leaves the containers of plugins alone, so a helper's is named like one.
+        let id = ContainerId::for_plugin(&format!("{kind}{:08x}", rand::random::<u32>())).map_err(io::Error::other)?;
+        let spec = self.prepare(&id)?;
+        if let Err(error) = self.on_keeper(&id, move |keeper, _| keeper.run(&spec)).await {
+            shoal_fs::remove_tree(&self.directory.join(id.as_str()))?;
+            return Err(error);
+        }
+        let deadline = Instant::now() + HELPER_TIMEOUT;
+        while self.running().await?.contains(&id) {
+            match self.connect(&id).await {
+                Ok(connected) => return Ok(connected),
+                Err(_) if Instant::now() < deadline => sleep(HELPER_POLL).await,
+                Err(_) => self.delete(&id).await?,
+            }
+        }
+        let log = self.directory.join("output.log");
+        Err(io::Error::other(format!("the {} did not start: see {}", self.name, log.display())))
+    }
+
+    async fn connect(&self, id: &ContainerId) -> io::Result<(ContainerId, Channel)> {
+        // The whole path may be too long for a socket's address.
+        let directory = fs::File::open(self.directory.join(id.as_str()).join("run"))?;
+        let stream = UnixStream::connect(format!("/proc/self/fd/{}/control", directory.as_raw_fd())).await?;
+        // The helper owns the directory, and could have put a link there.
+        if stream.peer_cred()?.uid() != USER {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Ok((id.clone(), Channel(stream)))
+    }
+
+    fn prepare(&self, id: &ContainerId) -> io::Result<ContainerSpec> {
+        let [root, mountpoint, run] =
+            ["root", "mountpoint", "run"].map(|name| self.directory.join(id.as_str()).join(name));
+        for directory in [&root, &mountpoint, &run] {
+            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        }
+        fs::set_permissions(&root, Permissions::from_mode(0o755))?;
+        chown(&run, Some(USER), Some(USER))?;
+        let mut process = ProcessSpec::new(vec![self.command.to_owned(), "/run/control".to_owned()]);
+        process.user = format!("{USER}:{USER}");
+        process.capabilities = Capabilities::same(CapabilitySet::EMPTY);
+        process.no_new_privileges = true;
+        let mut spec = ContainerSpec::new(
+            id.clone(),
+            RootFs { read_only: true, ..RootFs::new(Layers::Directory(root), mountpoint) },
+            process,
+        );
+        let bind = |source: &Path, target: &str, read_only| Mount {
+            target: target.into(),
+            kind: MountKind::Bind(BindMount::new(source, read_only)),
+        };
+        let libraries = ["/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache"]
+            .into_iter()
+            .filter(|path| Path::new(path).exists());
+        spec.mounts = libraries
+            .map(|path| bind(path.as_ref(), path, true))
+            .chain([bind(&self.program, self.command, true), bind(&run, "/run", false)])
+            .collect();
+        spec.log = Some(LogSpec {
+            path: self.directory.join("output.log"),
+            max_size: Some(HELPER_LOG_BYTES),
+            max_files: 2,
+            attributes: SortedMap::new(),
+        });
+        Ok(spec)
+    }
+
+    pub(crate) async fn on_keeper<T: Send + 'static>(
+        &self,
+        id: &ContainerId,
+        call: impl FnOnce(&Keeper, &ContainerId) -> Result<T, KeeperError> + Send + 'static,
+    ) -> io::Result<T> {
+        let keeper = self.keeper.clone();
+        let id = id.clone();
+        spawn_blocking(move || call(&keeper, &id)).await?.map_err(io::Error::other)
+    }
+}
+

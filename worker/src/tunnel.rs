@@ -1,0 +1,133 @@
+//! Keeps the WireGuard tunnel running in a helper process while this host has an encrypted network, and passes it the
+//! keys and peers that the network actor publishes.
+//!
+//! A restarted daemon adopts the process with its sessions. One from another program file, or with another configuration,
+//! is replaced, which costs each peer a handshake. Each request is a new setup, or `None`, and each reply is the status.
+
+mod server;
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use shoal_network::{Networks, TunnelConfig, TunnelSetup, TunnelStatus};
+use shoal_proxy::control::Channel;
+use shoal_runtime::spec::ContainerId;
+use tokio::time::{sleep, timeout};
+
+use crate::helper::Helper;
+use crate::limits::{HELPER_TIMEOUT, TUNNEL_PEERS_WAIT, TUNNEL_POLL};
+pub use server::run_tunnel;
+
+/// Below the exec root.
+pub const TUNNEL_DIRECTORY: &str = "tunnel";
+
+/// `shoald` is the tunnel when it is started under this name.
+pub const TUNNEL_PROGRAM: &str = "/shoal-tunnel";
+
+#[derive(Debug)]
+pub(crate) struct TunnelSupervisor {
+    helper: Helper,
+    networks: Networks,
+    /// The connection to the process, and the setup that it has.
+    current: Option<(Channel, Arc<TunnelSetup>)>,
+    /// Only an earlier daemon's process is adopted. Any other has failed.
+    may_adopt: bool,
+    error: Option<String>,
+}
+
+impl TunnelSupervisor {
+    pub(crate) fn new(helper: Helper, networks: Networks) -> Self {
+        Self { helper, networks, current: None, may_adopt: true, error: None }
+    }
+
+    /// Runs until the swarm scope is closed. The process keeps running.
+    pub(crate) async fn run(mut self) {
+        let mut wanted = self.networks.tunnel_setup();
+        // A running tunnel would end the sessions of the peers that are not known yet.
+        let is_complete = |setup: &Option<Arc<TunnelSetup>>| setup.as_ref().is_none_or(|setup| setup.has_all_peers);
+        drop(timeout(TUNNEL_PEERS_WAIT, wanted.wait_for(is_complete)).await);
+        while wanted.has_changed().is_ok() {
+            let setup = wanted.borrow_and_update().clone();
+            let status = self.reconcile(setup).await;
+            self.networks.set_tunnel_status(status).await;
+            tokio::select! {
+                _ = wanted.changed() => {}
+                () = sleep(TUNNEL_POLL), if self.current.is_some() || self.error.is_some() => {}
+                () = until_exit(&mut self.current) => {
+                    tracing::warn!("the tunnel for encrypted networks has exited; replacing it");
+                    self.current = None;
+                }
+            }
+        }
+    }
+
+    async fn reconcile(&mut self, setup: Option<Arc<TunnelSetup>>) -> TunnelStatus {
+        let outcome = self.apply(setup).await.map_err(|error| shoal_fs::chain(&error));
+        if let Err(error) = &outcome
+            && self.error.as_ref() != Some(error)
+        {
+            tracing::error!(error, "failed to run the tunnel for encrypted networks; retrying");
+        }
+        self.error = outcome.as_ref().err().cloned();
+        outcome.unwrap_or_default()
+    }
+
+    async fn apply(&mut self, setup: Option<Arc<TunnelSetup>>) -> io::Result<TunnelStatus> {
+        let current = self.current.take();
+        let Some(setup) = setup else {
+            remove_tunnels(&self.helper, None).await?;
+            return Ok(TunnelStatus::default());
+        };
+        let (mut channel, is_known) = match current {
+            Some((channel, sent)) if sent.config == setup.config => (channel, Arc::ptr_eq(&sent, &setup)),
+            _ => (self.open(&setup.config).await?, false),
+        };
+        let request = if is_known { None } else { Some(&*setup) };
+        let call = async {
+            channel.send(&request).await?;
+            channel.next_tag().await?;
+            channel.receive().await
+        };
+        let status = timeout(HELPER_TIMEOUT, call).await??;
+        self.current = Some((channel, setup));
+        Ok(status)
+    }
+
+    /// Connects to a process of this program with this configuration, and ends all others.
+    async fn open(&mut self, config: &TunnelConfig) -> io::Result<Channel> {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
+        let kind = self.helper.kind(&format!("{hash:x}"))?;
+        if std::mem::take(&mut self.may_adopt)
+            && let Some((id, channel)) = self.helper.adopt(&self.helper.running().await?, &kind).await
+        {
+            remove_tunnels(&self.helper, Some(&id)).await?;
+            channel.send_descriptors(&[]).await?;
+            return Ok(channel);
+        }
+        let (id, channel) = self.helper.start(&kind).await?;
+        // The new queues keep the packets that are sent meanwhile. The old sockets must be closed before the first
+        // handshake, or they could receive its response.
+        let descriptors = self.networks.open_tunnel(config.clone()).await.map_err(io::Error::other);
+        remove_tunnels(&self.helper, Some(&id)).await?;
+        channel.send_descriptors(&Vec::from_iter(descriptors?.iter().map(AsFd::as_fd))).await?;
+        Ok(channel)
+    }
+}
+
+/// Kills and deletes the tunnel's containers, apart from `kept`.
+pub(crate) async fn remove_tunnels(helper: &Helper, kept: Option<&ContainerId>) -> io::Result<()> {
+    for id in helper.running().await?.iter().filter(|id| Some(*id) != kept) {
+        helper.delete(id).await?;
+    }
+    Ok(())
+}
+
+/// The process sends nothing between replies, so its connection becomes readable only when it exits.
+async fn until_exit(current: &mut Option<(Channel, Arc<TunnelSetup>)>) {
+    match current {
+        Some((channel, _)) => drop(channel.next_tag().await),
+        None => std::future::pending().await,
+    }
+}
