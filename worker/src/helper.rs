@@ -163,4 +163,3 @@ impl Helper {
         spawn_blocking(move || call(&keeper, &id)).await?.map_err(io::Error::other)
     }
 }
-

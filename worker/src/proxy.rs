@@ -16,7 +16,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{
-    PROXY_APPLY_WAIT, PROXY_BUSY_POLL, HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT, REQUEST_QUEUE_CAPACITY,
+    HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT, PROXY_APPLY_WAIT, PROXY_BUSY_POLL, REQUEST_QUEUE_CAPACITY,
 };
 pub use process::PROXY_DIRECTORY;
 pub(crate) use process::Processes;
@@ -230,7 +230,8 @@ impl ProxySupervisor {
             .channel
             .as_mut()
             .ok_or_else(|| io::Error::other(self.error.as_deref().unwrap_or("it has not received any routes")))?;
-        let outcome = timeout(HELPER_TIMEOUT, channel.call(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let outcome =
+            timeout(HELPER_TIMEOUT, channel.call(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         if outcome.as_ref().is_ok_and(|reply| reply.is_urgent) {
             self.urgent.notify_one();
         }

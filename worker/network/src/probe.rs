@@ -182,7 +182,7 @@ impl<I: From<PathFaults>> Actor<I> {
             low_mtu: self.path_mtus.low_mtu_nodes().difference(&daemon_away).copied().collect(),
             bad_checksum: self.checksums.bad_checksum_nodes(),
             tcp_black_hole: tcp.map(TcpProbes::black_holed_nodes).unwrap_or_default(),
-            // The tunnel stops with the daemon, which is no fault of the path.
+            // An older node's tunnel stops with its daemon, which is no fault of the path.
             tunnel_unreachable: self.tunnel_unreachable_nodes().difference(&daemon_away).copied().collect(),
             on_fallback_port: self.nodes_on_fallback_port(),
             software_checksums: self.fallbacks.software_checksums,
@@ -238,7 +238,9 @@ impl<I: From<PathFaults>> Actor<I> {
         }
         for step in self.path_mtus.tick() {
             let done = match step {
-                PathStep::Probe { to, frame, length } => path.send((to.host, to.mac), &frame.encode(), length),
+                PathStep::Probe { node, to, frame, length } => {
+                    path.send_to_node(node, (to.host, to.mac), &frame.encode(), length)
+                }
                 PathStep::SetMtu { node, host, mtu, is_new } => {
                     if is_new {
                         tracing::info!(%host, mtu, "the path MTU to a host is lower than the interface MTU");
@@ -268,7 +270,8 @@ impl<I: From<PathFaults>> Actor<I> {
     }
 
     async fn probe_fallback_ports(&mut self) {
-        if !self.ticks.is_multiple_of(FALLBACK_PROBE_INTERVAL_TICKS) || self.sockets.is_none() {
+        let has_port = self.sockets.as_ref().is_some_and(|sockets| !sockets.path.is_in_tunnel());
+        if !self.ticks.is_multiple_of(FALLBACK_PROBE_INTERVAL_TICKS) || !has_port {
             return;
         }
         for node in self.liveness.unreachable_nodes() {
@@ -341,6 +344,7 @@ impl<I: From<PathFaults>> Actor<I> {
             Ok(opened) => match Sockets::watch(network, opened) {
                 Ok(sockets) => {
                     self.path_mtus.set_link_mtu(sockets.path.link_mtu());
+                    self.path_mtus.is_in_tunnel = sockets.path.is_in_tunnel();
                     self.sockets = Some(sockets);
                 }
                 Err(error) => tracing::warn!(%error, "failed to set up the probe sockets"),

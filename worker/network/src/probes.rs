@@ -6,9 +6,8 @@ use std::net::IpAddr;
 use shoal_collections::SortedSet;
 use shoal_proto::model::NodeId;
 
-use super::limits::{TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6};
 use super::plan::TunnelDevice;
-use super::{ChecksumSocket, FallbackSocket, FrameSocket, PathSocket};
+use super::{ChecksumSocket, FallbackSocket, FrameSocket, MacAddress, PathSocket};
 
 /// The probe sockets of one network. They must be reopened if the network is recreated.
 #[derive(Debug)]
@@ -21,7 +20,7 @@ pub struct ProbeSockets {
     pub checksum: Option<ChecksumSocket>,
     /// Listens for TCP probes on the same address and port.
     pub tcp: Option<std::net::TcpListener>,
-    /// Probes the fallback port. `None` if that port is in use.
+    /// Probes the fallback port. `None` if that port is in use or the network is encrypted.
     pub fallback: Option<FallbackSocket>,
 }
 
@@ -37,10 +36,22 @@ pub struct Fallbacks {
 }
 
 impl PathSocket {
+    /// Sends a frame to a node, padded so that it takes `length` bytes between the hosts.
+    pub fn send_to_node(&self, node: NodeId, to: (IpAddr, MacAddress), frame: &[u8], length: u16) -> io::Result<()> {
+        if !self.is_in_tunnel() {
+            return self.send(to, frame, length);
+        }
+        let (host, mac) = to;
+        let length = length.saturating_sub(TunnelDevice::overhead(host) as u16);
+        self.send((TunnelDevice::address_of(node).into(), mac), frame, length)
+    }
+
     /// Sets the path MTU to a node, for both its underlay address and its WireGuard address.
     pub fn set_node_path_mtu(&self, node: NodeId, host: IpAddr, mtu: u16) -> io::Result<()> {
         self.set_path_mtu(host, mtu)?;
-        let overhead = if host.is_ipv4() { TUNNEL_OVERHEAD_V4 } else { TUNNEL_OVERHEAD_V6 };
-        self.set_path_mtu(TunnelDevice::address_of(node).into(), mtu.saturating_sub(overhead as u16))
+        self.set_path_mtu(
+            TunnelDevice::address_of(node).into(),
+            mtu.saturating_sub(TunnelDevice::overhead(host) as u16),
+        )
     }
 }

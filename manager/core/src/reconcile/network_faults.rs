@@ -11,6 +11,7 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, NodeState, PathFaults, Timestamp};
 
 use super::liveness;
+use crate::labels::network_options::is_encrypted;
 use crate::limits::{PATH_FAULT_DELAY_MAX, PATH_FAULT_NAMES, PATH_MTU_IPV6, TUNNEL_FAULT_DELAY};
 use crate::store::Tables;
 
@@ -117,10 +118,14 @@ impl FaultReport {
             let live = lasting.filter(|(host, since)| last_heard.get(*host).is_some_and(|heard| heard > *since));
             names(live.filter_map(|(host, _)| is_ready(host)))
         };
-        let blocked = names_of_live(&self.unreachable_since, min_duration);
+        let mut blocked = names_of_live(&self.unreachable_since, min_duration);
         let low_mtu = names(self.faults.low_mtu.iter().filter_map(is_ready));
         let bad_checksums = names(self.faults.bad_checksum.iter().filter_map(is_ready));
-        let encrypted_blocked = names_of_live(&self.tunnel_unreachable_since, TUNNEL_FAULT_DELAY);
+        let mut encrypted_blocked = names_of_live(&self.tunnel_unreachable_since, TUNNEL_FAULT_DELAY);
+        if tables.ingress().is_some_and(|ingress| is_encrypted(&ingress.spec)) {
+            // The probes pass through the tunnel too.
+            encrypted_blocked = blocked.take().or(encrypted_blocked);
+        }
         let mut parts = Vec::new();
         if let Some(hosts) = blocked {
             parts.push(format!(

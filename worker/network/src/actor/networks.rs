@@ -9,7 +9,6 @@ use shoal_proto::model::NetworkId;
 use super::Actor;
 use super::start::{kernel, link_names, underlay_link};
 use super::verify::compare_each;
-use super::wireguard::tunnel_overhead;
 use crate::executor::ipv6_available;
 use crate::limits::{IPV6_MTU, PROBE_ETHERTYPE, VXLAN_OVERHEAD_V4, VXLAN_OVERHEAD_V6};
 use crate::netlink::VxlanParams;
@@ -99,9 +98,12 @@ impl Actor {
         let link = self.executor.routes.find_link(&network.bridge).map_err(kernel("find the bridge"))?;
         let link = link.ok_or(NetworkError::UnknownNetwork(id))?;
         let frames = FrameSocket::open(link.index, PROBE_ETHERTYPE).map_err(kernel("open a packet socket"))?;
+        let is_encrypted = network.spec.encrypted && network.tunnel.is_some();
+        let port = network.spec.data_path_port;
+        let underlay = if is_encrypted { self.tunnel_underlay(port) } else { self.plain_underlay(port)? };
         let vxlan_params = VxlanParams {
-            local: self.plain_underlay(network.spec.data_path_port)?.local.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-            port: network.spec.data_path_port,
+            local: underlay.local.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+            port: underlay.port,
             vni: network.spec.vni,
             mac: MacAddress::from_ip(network.spec.node_address.unwrap_or(network.spec.subnet.address)),
             link_mtu: u16::try_from(self.underlay_mtu()?).unwrap_or(u16::MAX),
@@ -117,9 +119,11 @@ impl Actor {
         let listen = |checksum: &ChecksumSocket| {
             checksum.listen().inspect_err(|error| tracing::debug!(%error, "TCP probing is unavailable")).ok()
         };
-        let fallback = FallbackSocket::open(vxlan_params)
-            .inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable"))
-            .ok();
+        // The tunnel has no fallback port.
+        let fallback =
+            if is_encrypted { Err(io::ErrorKind::Unsupported.into()) } else { FallbackSocket::open(vxlan_params) };
+        let fallback =
+            fallback.inspect_err(|error| tracing::debug!(%error, "the fallback VXLAN port is unavailable")).ok();
         Ok(ProbeSockets { frames, path, tcp: checksum.as_ref().and_then(listen), checksum, fallback })
     }
 
@@ -174,7 +178,7 @@ impl Actor {
         }
         let underlay = self.swarm.data_path_addr;
         let overhead = match (spec.encrypted, underlay.is_ipv4()) {
-            (true, _) => VXLAN_OVERHEAD_V6 + tunnel_overhead(underlay),
+            (true, _) => VXLAN_OVERHEAD_V6 + TunnelDevice::overhead(underlay),
             (false, true) => VXLAN_OVERHEAD_V4,
             (false, false) => VXLAN_OVERHEAD_V6,
         };

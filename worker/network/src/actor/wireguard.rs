@@ -12,11 +12,13 @@ use shoal_proto::model::{NetworkId, TunnelKey};
 use super::start::{kernel, underlay_link, underlay_mtu};
 use super::{Actor, DataPath};
 use crate::firewall::TunnelGuard;
-use crate::limits::{IPV6_MTU, TUNNEL_FIREWALL_PROBE_INTERVAL, TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6, VXLAN_OVERHEAD_V6};
+use crate::limits::{IPV6_MTU, TUNNEL_FIREWALL_PROBE_INTERVAL, VXLAN_OVERHEAD_V6};
 use crate::notifications::{Notifications, publish};
 use crate::plan::{NetworkPlan, OverlayRecord, TunnelDevice, Underlay, tunnel_plan, tunnel_removal};
 use crate::traffic::bytes_received;
-use crate::wireguard::{DEVICE_MAC, KeyStep, Keyring, TunnelConfig, TunnelPeer, TunnelSetup, TunnelStatus, open_descriptors};
+use crate::wireguard::{
+    DEVICE_MAC, KeyStep, Keyring, TunnelConfig, TunnelPeer, TunnelSetup, TunnelStatus, open_descriptors,
+};
 use crate::{NetworkError, Peer, SwarmConfig};
 
 /// The network thread's WireGuard state.
@@ -79,7 +81,7 @@ impl Actor {
         // addresses.
         let any = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
         let listen = link.as_ref().map_or(any, |_| address);
-        let unfragmented_max = underlay_mtu(link.as_ref()).saturating_sub(tunnel_overhead(address));
+        let unfragmented_max = underlay_mtu(link.as_ref()).saturating_sub(TunnelDevice::overhead(address));
         let device_config = TunnelDevice {
             device: self.tag.tunnel(),
             address: TunnelDevice::address_of(self.swarm.node_id),
@@ -192,7 +194,9 @@ impl Actor {
 
     /// Advances key rotation by one step, if one is due.
     pub(super) fn rotate_keys(&mut self) {
-        let TunnelState { keyring: Some(keyring), notifications, up, ready_keys, .. } = &mut self.tunnel else { return };
+        let TunnelState { keyring: Some(keyring), notifications, up, ready_keys, .. } = &mut self.tunnel else {
+            return;
+        };
         let is_ready = up.is_none() || keyring.next().is_none_or(|next| ready_keys.contains(&next));
         let now = now();
         let step = keyring.step(now, self.swarm.tunnel_key_age, notifications.keys.is_acknowledged() && is_ready);
@@ -216,7 +220,9 @@ impl Actor {
     }
 
     fn publish_tunnel(&self) {
-        let TunnelState { keyring: Some(keyring), notifications, up, peers, adopted, .. } = &self.tunnel else { return };
+        let TunnelState { keyring: Some(keyring), notifications, up, peers, adopted, .. } = &self.tunnel else {
+            return;
+        };
         let all: SortedMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
         let setup = up.as_ref().map(|(_, config)| TunnelSetup {
             config: config.clone(),
@@ -236,11 +242,6 @@ impl DataPath<'_> {
         let port = TunnelDevice::inner_port(network.spec.data_path_port);
         Some(TunnelGuard { device: self.tag.tunnel(), port })
     }
-}
-
-/// Returns the number of bytes that the tunnel adds to each packet.
-pub(super) fn tunnel_overhead(underlay: IpAddr) -> u32 {
-    if underlay.is_ipv4() { TUNNEL_OVERHEAD_V4 } else { TUNNEL_OVERHEAD_V6 }
 }
 
 /// Returns the time since the Unix epoch, because key ages are stored on disk. If the clock goes back, a key only lives

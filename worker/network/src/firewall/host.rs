@@ -57,7 +57,7 @@ pub(crate) struct HostRules {
     pub(crate) verdicts: SortedMap<FamilyPort, Vec<PortVerdict>>,
 }
 
-/// Identifies the packets of encrypted networks and the only device on which they may arrive.
+/// Identifies the packets of encrypted networks and the only device on which they may arrive or leave.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TunnelGuard {
     pub(crate) device: String,
@@ -89,6 +89,7 @@ impl HostRules {
         changes.extend(local_rules(&self.locals));
         changes.extend(self.tunnel_rules());
         changes.extend(self.overlay_rules());
+        changes.extend(self.leak_rule());
         changes.extend(self.verdict_rules());
         changes.extend(HostRules::default().port_changes(self).into_iter().flatten());
         Transaction { family: Family::Inet, table: table.to_owned(), changes }
@@ -111,9 +112,10 @@ impl HostRules {
             changes.push(Change::ChainEmptied { name: "tunnel".to_owned() });
             changes.extend(newer.tunnel_rules());
         }
-        if self.overlay_port != newer.overlay_port {
+        if self.overlay_port != newer.overlay_port || self.tunnel != newer.tunnel {
             changes.extend(OVERLAY_CHAINS.map(|name| Change::ChainEmptied { name: name.to_owned() }));
             changes.extend(newer.overlay_rules());
+            changes.extend(newer.leak_rule());
         }
         if self.verdicts != newer.verdicts {
             changes.push(Change::ChainEmptied { name: DENY_CHAIN.to_owned() });
@@ -209,6 +211,19 @@ impl HostRules {
             rule("tunnel", [vec![by_tunnel.clone()], encrypted()].concat(), Action::Accept),
             rule("tunnel", vec![by_tunnel], Action::Drop),
         ]
+    }
+
+    /// Keeps encrypted networks' packets from leaving by a default route while the tunnel's own route is missing.
+    fn leak_rule(&self) -> Option<Change> {
+        let guard = self.tunnel.as_ref()?;
+        let matches = vec![
+            Match::OutLinkNot(guard.device.clone()),
+            Match::Ipv6,
+            Match::DestinationIn(TunnelDevice::PREFIX),
+            Match::Transport(PortProtocol::Udp),
+            Match::DestinationPort(guard.port),
+        ];
+        Some(rule(OVERLAY_CHAINS[1], matches, Action::Drop))
     }
 
     /// Returns the rules that exempt VXLAN packets from conntrack and check them for spoofing.

@@ -81,6 +81,11 @@ impl PathSocket {
         self.vxlan.link_mtu
     }
 
+    /// Returns whether the network is encrypted, so that probes pass through the WireGuard tunnel.
+    pub(crate) fn is_in_tunnel(&self) -> bool {
+        TunnelDevice::PREFIX.contains(self.vxlan.local)
+    }
+
     /// Sends a frame to `mac` on the network, padded to one packet of `length` bytes including the IP header.
     ///
     /// # Errors

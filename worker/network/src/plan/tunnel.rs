@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use shoal_proto::model::{Cidr, NodeId};
 
 use super::{NetworkPlan, Route, Step};
+use crate::limits::{TUNNEL_OVERHEAD_V4, TUNNEL_OVERHEAD_V6};
 use crate::wireguard::DEVICE_MAC;
 
 /// The configuration of the WireGuard tunnel's device.
@@ -30,6 +31,11 @@ impl TunnelDevice {
     pub(crate) fn address_of(node: NodeId) -> Ipv6Addr {
         let IpAddr::V6(prefix) = Self::PREFIX.address else { return Ipv6Addr::UNSPECIFIED };
         Ipv6Addr::from(u128::from(prefix) | (node.bits() & ((1 << 80) - 1)))
+    }
+
+    /// Returns the number of bytes that the tunnel adds to each packet.
+    pub(crate) fn overhead(underlay: IpAddr) -> u32 {
+        if underlay.is_ipv4() { TUNNEL_OVERHEAD_V4 } else { TUNNEL_OVERHEAD_V6 }
     }
 
     /// Returns the WireGuard UDP port, one above the unencrypted VXLAN port.

@@ -23,6 +23,8 @@ pub(super) struct PathMtus {
     tick: u64,
     /// The MTU of this host's own interface.
     link_mtu: u16,
+    /// The tunnel fragments packets above a known path MTU, so a larger probe would prove nothing and is not tried.
+    pub(super) is_in_tunnel: bool,
     paths: SortedMap<NodeId, Path>,
 }
 
@@ -30,7 +32,7 @@ pub(super) struct PathMtus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PathStep {
     /// Send a probe of `length` bytes.
-    Probe { to: Destination, frame: Frame, length: u16 },
+    Probe { node: NodeId, to: Destination, frame: Frame, length: u16 },
     /// Set the kernel's path MTU to a host.
     SetMtu { node: NodeId, host: IpAddr, mtu: u16, is_new: bool },
 }
@@ -78,7 +80,7 @@ enum Goal {
 impl PathMtus {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, tick: 0, link_mtu: 0, paths: SortedMap::new() }
+        Self { token, tick: 0, link_mtu: 0, is_in_tunnel: false, paths: SortedMap::new() }
     }
 
     /// Sets the MTU of this host's own interface, which is the upper bound for every path.
@@ -109,7 +111,8 @@ impl PathMtus {
                 steps.push(PathStep::SetMtu { node: *node, host: path.to.host, mtu, is_new: before != path.mtu });
             }
             if path.trial.is_none() && path.due <= self.tick {
-                path.begin(self.tick, self.link_mtu);
+                let known = if self.is_in_tunnel { path.mtu } else { None };
+                path.begin(self.tick, known.unwrap_or(self.link_mtu).min(self.link_mtu));
             }
             let Some(trial) = path.trial.as_ref().filter(|trial| self.tick - trial.started < PMTU_PROBE_ATTEMPTS)
             else {
@@ -118,7 +121,7 @@ impl PathMtus {
             steps.extend(trial.missing().map(|length| {
                 let sequence = self.tick << 16 | u64::from(length);
                 let frame = Frame { kind: FrameKind::MtuProbe, token: self.token, sequence };
-                PathStep::Probe { to: path.to, frame, length }
+                PathStep::Probe { node: *node, to: path.to, frame, length }
             }));
         }
         steps
@@ -224,7 +227,7 @@ mod tests {
             for _ in 0..count {
                 for step in self.mtus.tick() {
                     match step {
-                        PathStep::Probe { to, frame, length } => {
+                        PathStep::Probe { to, frame, length, .. } => {
                             self.bytes += u64::from(length);
                             if length <= self.actual_mtu {
                                 self.mtus.on_reply(to.mac, &Frame { kind: FrameKind::MtuReply, ..frame });

@@ -4,6 +4,7 @@
 
 mod bridge_settings;
 mod cleanup;
+mod encrypted;
 mod fabric;
 mod forwarding;
 mod ip_forward;

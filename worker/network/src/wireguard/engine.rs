@@ -76,7 +76,8 @@ impl Tunnel {
             table: ArcSwap::from_pointee(SessionTable::numbered_from(rand::random())),
             stopping: AtomicBool::new(false),
         });
-        let mut tunnel = Self { shared: Arc::clone(&shared), queues: Vec::new(), threads: Vec::new(), probed_vni: None };
+        let mut tunnel =
+            Self { shared: Arc::clone(&shared), queues: Vec::new(), threads: Vec::new(), probed_vni: None };
         // Packets may be waiting in the queues, and would be dropped without their peers.
         tunnel.apply(setup)?;
         let mut sockets = Vec::new();
