@@ -94,12 +94,21 @@ impl Host {
     /// Returns the PIDs of the host's HTTP proxies.
     #[must_use]
     pub fn proxies(&self) -> Vec<String> {
+        self.pids_of(b"/shoal-proxy")
+    }
+
+    /// Returns the PIDs of the host's WireGuard tunnels.
+    #[must_use]
+    pub fn tunnels(&self) -> Vec<String> {
+        self.pids_of(b"/shoal-tunnel")
+    }
+
+    fn pids_of(&self, program: &[u8]) -> Vec<String> {
         let namespace = self.lan.namespace(self.number);
         let pids = run_ok("ip", &["netns", "pids", &namespace.file_name().unwrap_or_default().to_string_lossy()]);
-        let is_proxy = |pid: &&str| {
-            std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.starts_with(b"/shoal-proxy"))
-        };
-        pids.lines().filter(is_proxy).map(str::to_owned).collect()
+        let is_match =
+            |pid: &&str| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.starts_with(program));
+        pids.lines().filter(is_match).map(str::to_owned).collect()
     }
 
     /// Returns the path of the program installed on this host, falling back to the workspace's build.

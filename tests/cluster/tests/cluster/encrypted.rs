@@ -7,8 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use shoal_cluster_tests::{
-    Client, CommandOutput, Lan, PacketCapture, Registry, Swarm, forged_vxlan, run, send_from, wait_for,
+    Client, CommandOutput, Lan, PacketCapture, Registry, Swarm, forged_vxlan, run, run_ok, send_from, wait_for,
 };
+
+use super::releases::assert_has;
+use super::routes::{curl, wait_serves};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MARKER: &str = "plain-words-that-nobody-should-read";
@@ -152,7 +155,7 @@ fn tunnel_is_removed_with_its_last_task(fixture: &Fixture) {
     fixture.swarm.cli(0, &["service", "rm", "cli", "web"]).ok();
     wait_for("the tunnel is removed", TIMEOUT, || {
         let links = fixture.links(2);
-        if links.contains(": sw") { Err(links) } else { Ok(()) }
+        if links.contains(": sw") || !fixture.swarm.hosts[2].tunnels().is_empty() { Err(links) } else { Ok(()) }
     });
     fixture.swarm.cli(0, &["network", "rm", "sealed"]).ok();
 }
@@ -241,6 +244,53 @@ fn traffic_survives_key_rotation_and_a_daemon_crash() {
     assert_eq!(fetched.trim(), checksum, "the connection should survive the daemon restart");
     fixture.swarm.wait_ready(3);
     fixture.wait_exec_ok(2, "new connections succeed", &format!("timeout 5 wget -qO- {url}/sum"));
+}
+
+#[test]
+fn the_tunnel_of_an_encrypted_swarm_outlives_the_daemon() {
+    let mut swarm = Swarm::unjoined(2);
+    swarm.hosts[0].shoal(&["swarm", "init", "--encrypt-networks", "--advertise-addr", &swarm.hosts[0].address()]).ok();
+    let token = swarm.cli_ok("swarm join-token -q worker");
+    swarm.cli(1, &["swarm", "join", "--token", &token, &format!("{}:2377", swarm.hosts[0].address())]).ok();
+    let registry = swarm.start_registry();
+    let flags = "--constraint node.hostname==host2 -p 8080:80 --label shoal.route=http://test:80 --stop-signal KILL";
+    swarm.cli_ok(&format!("service create -d --name web {flags} {}", registry.push_web("web", "v1")));
+    let capture = PacketCapture::start(&swarm.lan, MARKER);
+    let urls = ["http://test".to_owned(), format!("http://{}:8080", swarm.hosts[0].address())];
+    urls.iter().for_each(|url| wait_serves(&swarm, 0, url));
+    let first = swarm.hosts[1].tunnels();
+    assert_has(
+        &std::fs::read_to_string(format!("/proc/{}/status", first[0])).expect("the tunnel should run"),
+        &["Uid:\t65533\t65533", "CapBnd:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2"],
+    );
+
+    swarm.hosts[1].kill();
+    wait_for("the daemon is missed", TIMEOUT, || {
+        let nodes = swarm.hosts[0].shoal(&["node", "ls"]).out;
+        if nodes.contains("Disconnected") { Ok(()) } else { Err(nodes) }
+    });
+    urls.iter().for_each(|url| assert_has(curl(&swarm, 0, url).ok(), &["v1"]));
+    swarm.hosts[1].start_daemon();
+    swarm.wait_ready(2);
+    assert_eq!(swarm.hosts[1].tunnels(), first, "the new daemon should adopt the tunnel");
+
+    let wait_replaced = |swarm: &Swarm, old: &[String]| {
+        let new = wait_for("one new tunnel runs", TIMEOUT, || {
+            let now = swarm.hosts[1].tunnels();
+            if now.len() == 1 && now != old { Ok(now) } else { Err(now.join(" ")) }
+        });
+        urls.iter().for_each(|url| wait_serves(swarm, 0, url));
+        new
+    };
+    run_ok("kill", &["-KILL", &first[0]]);
+    let second = wait_replaced(&swarm, &first);
+    swarm.hosts[1].upgrade();
+    wait_replaced(&swarm, &second);
+    let stats = capture.finish();
+    assert!(stats.vnis.is_empty() && !stats.udp.contains_key(&4788), "all traffic should use the tunnel: {stats:?}");
+
+    swarm.cli(1, &["swarm", "leave"]).ok();
+    assert_eq!(swarm.hosts[1].tunnels(), [""; 0]);
 }
 
 /// Includes a daemon start while the host's address is still tentative, as after a boot.
