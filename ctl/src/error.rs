@@ -204,6 +204,8 @@ pub(crate) enum Operation {
     Drain,
     #[error("the rotation continues in the background")]
     CaRotation,
+    #[error("the host is left as it is; `shoal node ls` shows whether it is in maintenance")]
+    Hosts,
 }
 
 impl Error {

@@ -2,7 +2,7 @@
 //!
 //! `ssh` logs in, `locate` finds a node's host, and `package` installs release files. For `swarm create` and `node add`,
 //! `survey` and `probe` collect facts without changing a host, `plan` and `addresses` decide without I/O, and `join`
-//! carries the plan out.
+//! carries the plan out. `upgrade` and `reboot` share the loop in `rolling`, whose decisions are in `spare`.
 
 mod addresses;
 mod context;
@@ -12,9 +12,13 @@ mod locate;
 mod package;
 mod plan;
 mod probe;
+mod reboot;
 mod retire;
+mod rolling;
+mod spare;
 mod ssh;
 mod survey;
+mod upgrade;
 
 use std::io::{self, IsTerminal};
 use std::time::Instant;
@@ -29,7 +33,9 @@ use crate::output::console::{agrees, note};
 use crate::transport::Client;
 pub(crate) use join::{AddArgs, CreateArgs, add, create};
 pub(crate) use probe::serve_probes;
+pub(crate) use reboot::{RebootArgs, reboot};
 pub(crate) use retire::{RetireArgs, retire};
+pub(crate) use upgrade::{UpgradeArgs, upgrade};
 
 #[derive(Args, Debug)]
 pub(crate) struct ConfirmFlags {

@@ -100,6 +100,10 @@ pub(crate) const PROBE_RESEND_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
 /// How long a node may take to become ready or change its role. A new manager first receives the swarm's state.
 pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between polls during an upgrade or a reboot. Each lists all nodes or services, or tries to log in.
+pub(crate) const HOST_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Rebalancing is over when no task has moved for this long. The managers start each move as the last one ends.
+pub(crate) const REBALANCE_QUIET: Duration = Duration::from_secs(2);
 
 /// The number of containers that one command stops, removes or samples at a time. Matches Docker.
 pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;

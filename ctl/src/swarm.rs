@@ -11,5 +11,6 @@ mod route_flags;
 mod settings;
 mod tokens;
 
-pub(crate) use backup::{RestoreFlags, restore};
+pub(crate) use api::fetch_unlock_key;
+pub(crate) use backup::{RestoreFlags, restore, save_backup};
 pub(crate) use command::SwarmCommand;

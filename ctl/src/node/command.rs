@@ -10,7 +10,7 @@ use super::show::{InspectArgs, TasksArgs, inspect, tasks};
 use super::stats::{NodeStatsArgs, stats};
 use crate::error::Error;
 use crate::flags::ListFlags;
-use crate::hosts::{AddArgs, RetireArgs, add, retire};
+use crate::hosts::{AddArgs, RebootArgs, RetireArgs, add, reboot, retire};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
@@ -28,6 +28,8 @@ pub(crate) enum NodeCommand {
     Promote(NodesArgs),
     /// List tasks running on one or more nodes, defaults to current node
     Ps(TasksArgs),
+    /// Reboot hosts one at a time over SSH; tasks with local data wait for their host, and others move first
+    Reboot(RebootArgs),
     /// Drain, demote and remove a node, and have its host leave the swarm; refuses to abandon data
     Retire(RetireArgs),
     /// Remove one or more nodes from the swarm
@@ -55,6 +57,7 @@ impl NodeCommand {
             Self::Ls(flags) => list(flags, client).await,
             Self::Promote(args) => change_roles(client, &args.nodes, NodeRole::Manager).await,
             Self::Ps(args) => tasks(args, client).await,
+            Self::Reboot(args) => reboot(args, client).await,
             Self::Retire(args) => retire(args, client).await,
             Self::Rm(args) => remove(args, client).await,
             Self::Stats(args) => stats(args, client).await,

@@ -10,7 +10,7 @@ pub(super) async fn fetch(client: &Client) -> Result<Swarm, Error> {
     client.get("/swarm", "inspect the swarm").fetch().await
 }
 
-pub(super) async fn fetch_unlock_key(client: &Client) -> Result<String, Error> {
+pub(crate) async fn fetch_unlock_key(client: &Client) -> Result<String, Error> {
     let response: UnlockRequest = client.get("/swarm/unlockkey", "read the unlock key").fetch().await?;
     Ok(response.unlock_key)
 }

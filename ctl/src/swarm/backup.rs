@@ -71,10 +71,15 @@ pub(crate) struct RestoreFlags {
 
 pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Error> {
     let passphrase = passphrase(args.unencrypted, args.passphrase_file.as_deref())?;
-    let request = BackupRequest { passphrase, unencrypted: args.unencrypted };
+    save_backup(client, args.output, passphrase).await
+}
+
+/// Writes a backup, which an empty passphrase leaves unencrypted.
+pub(crate) async fn save_backup(client: &Client, path: PathBuf, passphrase: String) -> Result<(), Error> {
+    let request = BackupRequest { unencrypted: passphrase.is_empty(), passphrase };
     let response = client.post("/shoal/swarm/backup", BACKUP).json(&request).response().await?;
     let mut body = response.into_body();
-    let mut output = Output::open(args.output)?;
+    let mut output = Output::open(path)?;
     let mut progress = Progress::new();
     while let Some(chunk) = next_chunk(&mut body, BACKUP).await? {
         output.write(&chunk)?;
@@ -82,7 +87,7 @@ pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Erro
     }
     let size = size(i64::try_from(progress.bytes).unwrap_or(i64::MAX), 3);
     output.finish(&size)?;
-    if args.unencrypted {
+    if request.unencrypted {
         note("WARNING: the backup contains the swarm's keys, tokens and secrets unencrypted: protect it accordingly");
     }
     Ok(())

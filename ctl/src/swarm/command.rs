@@ -12,7 +12,7 @@ use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
 use crate::error::{EXIT_SUCCESS, Error};
-use crate::hosts::CreateArgs;
+use crate::hosts::{CreateArgs, UpgradeArgs, upgrade};
 use crate::input::read_hidden;
 use crate::output::console::{note, print, print_line};
 use crate::transport::Client;
@@ -43,6 +43,8 @@ pub(crate) enum SwarmCommand {
     UnlockKey(UnlockKeyArgs),
     /// Update the swarm
     Update(Box<UpdateArgs>),
+    /// Back up the swarm, and upgrade Shoal on one host at a time over SSH
+    Upgrade(UpgradeArgs),
 }
 
 #[derive(Args, Debug)]
@@ -77,6 +79,7 @@ impl SwarmCommand {
             Self::Unlock => unlock(client).await?,
             Self::UnlockKey(args) => unlock_key(args, client).await?,
             Self::Update(args) => update(*args, client).await?,
+            Self::Upgrade(args) => return upgrade(args, client).await,
         }
         Ok(EXIT_SUCCESS)
     }

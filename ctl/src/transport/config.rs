@@ -67,6 +67,11 @@ impl Context {
 }
 
 impl ConfigDir {
+    /// Returns the directory of the backups that `swarm upgrade` makes.
+    pub(crate) fn backups(&self) -> PathBuf {
+        self.0.join("shoal-backups")
+    }
+
     /// Parses the part of `config.json` that `T` describes.
     pub(super) fn settings<T: DeserializeOwned + Default>(&self) -> Result<T, Error> {
         Ok(read_json(&self.0.join("config.json"))?.unwrap_or_default())

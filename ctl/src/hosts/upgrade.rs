@@ -1,0 +1,144 @@
+//! `shoal swarm upgrade`: backs the swarm up, and installs a release on one host at a time.
+//!
+//! A host is current if its installed programs and its running daemon are those of the package, byte for byte.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+
+use clap::Args;
+use futures_util::StreamExt;
+use shoal_fs::chain;
+use time::OffsetDateTime;
+
+use super::package::{PackageFlags, Packages, Upload, version_numbers};
+use super::rolling::{Host, RollingFlags, Rollout};
+use super::spare::{Restart, Snapshot};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::limits::CONCURRENT_LOGINS_MAX;
+use crate::output::console::print_line;
+use crate::swarm::save_backup;
+use crate::transport::Client;
+
+/// Sets `daemon` to the running daemon's directory in /proc. The proxy is the same program, in a container.
+const FIND_DAEMON: &str = r#"
+daemon=
+for name in $(grep -lx shoald /proc/[0-9]*/comm 2>/dev/null); do
+    if [ -z "$daemon" ] && [ "${name%comm}ns/mnt" -ef /proc/1/ns/mnt ]; then daemon=${name%/comm}; fi
+done
+if [ -z "$daemon" ] || ! systemctl --quiet is-active shoald.service; then
+    echo "shoald does not run as the systemd unit shoald.service, so this host must be upgraded by hand" >&2
+    exit 1
+fi
+"#;
+
+#[derive(Args, Debug)]
+pub(crate) struct UpgradeArgs {
+    #[command(flatten)]
+    packages: PackageFlags,
+    #[command(flatten)]
+    rolling: RollingFlags,
+}
+
+pub(crate) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<u8, Error> {
+    let packages = args.packages.find()?;
+    let mut rollout = Rollout::open(args.rolling, client, &[], Restart::Daemon).await?;
+    let preparations = rollout.hosts.iter().map(|host| prepare(host, &packages));
+    let outcomes: Vec<_> = futures_util::stream::iter(preparations).buffered(CONCURRENT_LOGINS_MAX).collect().await;
+    let mut uploads = Vec::new();
+    for (host, outcome) in rollout.hosts.iter_mut().zip(outcomes) {
+        let upload = outcome.unwrap_or_else(|problem| {
+            rollout.problems.push(problem);
+            None
+        });
+        let version = &host.node.description.engine.engine_version;
+        host.work = upload.as_ref().map(|upload| format!("install {} over {version}", upload.package.name));
+        uploads.push(upload);
+    }
+    if rollout.problems.is_empty() && uploads.iter().all(Option::is_none) {
+        return print_line("Every host already runs this release.").map(|()| EXIT_SUCCESS);
+    }
+    let directory = client.endpoint().config.backups();
+    let backup = directory.join(format!("swarm-{}.backup", OffsetDateTime::now_utc().unix_timestamp()));
+    let protection =
+        if rollout.unlock_key.is_empty() { "not encrypted" } else { "with the unlock key as its passphrase" };
+    let preamble = format!("first, back the swarm up to the private file {} ({protection})", backup.display());
+    if !rollout.confirm(Some(&preamble)).await? {
+        return Ok(EXIT_SUCCESS);
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(Error::file("create", &directory))?;
+    save_backup(client, backup, rollout.unlock_key.clone()).await?;
+    let act = async |rollout: &mut Rollout, index: usize, before: &Snapshot| match uploads[index].take() {
+        Some(upload) => install(rollout, index, upload, before).await,
+        None => Ok(()),
+    };
+    rollout.run(act).await?;
+    print_line("The swarm is upgraded.").map(|()| EXIT_SUCCESS)
+}
+
+/// Uploads the host's package, and checks the host's settings with it. Returns `None` if the host is current.
+async fn prepare(host: &Host, packages: &Packages) -> Result<Option<Upload>, Error> {
+    let connection = &host.connection;
+    let package = packages.choose(connection).await?;
+    let upload = package.upload(connection).await?;
+    if running_digest(host).await? == new_digest(host, &upload).await? && upload.is_installed(connection).await? {
+        return Ok(None);
+    }
+    let installed = &host.node.description.engine.engine_version;
+    if may_downgrade(installed, &package.version, env!("CARGO_PKG_VERSION")) {
+        return Err(Error::Task {
+            message: format!("{} is not known to be newer than release {installed} on {}", package.name, host.name()),
+            hint: "name a newer release with --package; a downgrade takes a restore of a backup".to_owned(),
+        });
+    }
+    // The unit may give the daemon flags.
+    let program = upload.program("shoald");
+    let script =
+        format!(r#"{FIND_DAEMON}cd "$daemon/cwd"; tail -z -n +2 "$daemon/cmdline" | xargs -0 {program} --validate"#);
+    connection.run("validate the settings with the new shoald", &script).await.map_err(|error| Error::Task {
+        message: chain(&error),
+        hint: "correct /etc/shoal/daemon.json or the flags of shoald.service on that host".to_owned(),
+    })?;
+    Ok(Some(upload))
+}
+
+/// Earlier releases have shared version numbers, so a different build with the same number must be of this client's time.
+fn may_downgrade(installed: &str, offered: &str, client: &str) -> bool {
+    let [installed, offered, client] = [installed, offered, client].map(version_numbers);
+    offered < installed || (offered == installed && offered < client)
+}
+
+async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snapshot) -> Result<(), Error> {
+    let host = &rollout.hosts[index];
+    let wanted = new_digest(host, &upload).await?;
+    let installation = tokio::time::timeout(rollout.timeout(), upload.install(&host.connection)).await;
+    installation.map_err(|elapsed| host.connection.failure("install the package")(elapsed.into()))??;
+    rollout.await_node(index, before).await?;
+    if running_digest(host).await? == wanted {
+        return Ok(());
+    }
+    Err(Error::Task {
+        message: format!("the package is installed on {}, but an earlier shoald is running", host.name()),
+        hint: "check the program in `systemctl cat shoald.service` on that host, and restart the unit".to_owned(),
+    })
+}
+
+async fn running_digest(host: &Host) -> Result<String, Error> {
+    host.connection.run("find the daemon", &format!(r#"{FIND_DAEMON}sha256sum <"$daemon/exe""#)).await
+}
+
+async fn new_digest(host: &Host, upload: &Upload) -> Result<String, Error> {
+    host.connection.run("read the new shoald", &format!("sha256sum <{}", upload.program("shoald"))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_release_is_refused_and_so_is_an_old_one_with_the_same_number() {
+        assert!(may_downgrade("0.10.0", "0.9.0", "0.9.0"));
+        assert!(may_downgrade("0.2.0", "0.2.0", "0.3.0"));
+        assert!(!may_downgrade("0.3.0", "0.3.0", "0.3.0"));
+        assert!(!may_downgrade("0.9.0", "0.10.0", "0.11.0"));
+    }
+}
