@@ -34,7 +34,7 @@ install -D -m 644 -t "%{buildroot}/usr/share/licenses/shoal" "%{_sourcedir}/LICE
 %post
 getent group docker >/dev/null || groupadd --system docker
 # The package does not own the settings. rpm would rename them on removal, and they say where the data is.
-[ -e /etc/shoal/daemon.json ] || install -D -m 644 /usr/share/shoal/daemon.json /etc/shoal/daemon.json
+[ -e /etc/shoal/daemon.json ] || { mkdir -p /etc/shoal && cp /usr/share/shoal/daemon.json /etc/shoal; }
 # The argument is the number of installed versions after this step: 1 at first, 2 in an upgrade and 0 on removal.
 if [ "$1" = 1 ]; then
     systemctl --quiet enable shoald.socket shoald.service

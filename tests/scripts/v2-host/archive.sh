@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Writes an OCI archive of Debian's static busybox and sctp.c, tagged shell:1. Usage: archive.sh FILE
+# For another architecture, add its name and its busybox, and set CC.
 set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/root/bin" "$work/root/tmp" "$work/oci/blobs/sha256"
-cp /bin/busybox "$work/root/bin/"
+cp "${3:-/bin/busybox}" "$work/root/bin/"
 for applet in $(/bin/busybox --list); do [ "$applet" = busybox ] || ln -s busybox "$work/root/bin/$applet"; done
-cc -static -O2 -o "$work/root/bin/sctp" "$(dirname "$0")/sctp.c"
+"${CC:-cc}" -static -O2 -o "$work/root/bin/sctp" "$(dirname "$0")/sctp.c"
 tar --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -C "$work/root" -cf "$work/layer" .
 # Stores a blob; prints its descriptor's size and digest.
 blob() {
@@ -17,7 +18,7 @@ blob() {
 }
 layer=$(blob "$work/layer")
 cat >"$work/config" <<JSON
-{"created":"1970-01-01T00:00:00Z","architecture":"amd64","os":"linux","config":{"Cmd":["/bin/sh"],"Env":["PATH=/bin"]},
+{"created":"1970-01-01T00:00:00Z","architecture":"${2:-amd64}","os":"linux","config":{"Cmd":["/bin/sh"],"Env":["PATH=/bin"]},
  "rootfs":{"type":"layers","diff_ids":["sha256:$(sha256sum "$work/layer" | cut -d' ' -f1)"]}}
 JSON
 cat >"$work/manifest" <<JSON
