@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints the Python and JavaScript files and the shell and C files listed below, and checks the dependencies against
-# deny.toml. Clippy covers Rust as part of the build.
+# Lints the Python and JavaScript files, the workflow and the shell and C files listed below, and checks the dependencies
+# against deny.toml. Clippy covers Rust as part of the build.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -17,7 +17,7 @@ npm --prefix ctl/ui ci --ignore-scripts --no-audit --no-fund --loglevel error
 npm --prefix ctl/ui run --silent lint
 npm --prefix ctl/ui run --silent typecheck
 # Add new shell and C files here; the older ones predate these checks.
-shellcheck deploy/sandbox.sh tests/{release,run,upgrade}.sh \
+shellcheck deploy/sandbox.sh tests/{release,release-files,run,upgrade}.sh \
     tests/scripts/{build-commit,build-settings,clippy,install-packages,install-tools,lint,quick-filter}.sh \
     deploy/{cross,package}.sh deploy/package/{install.sh,install-shoal.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
     tests/scripts/v2-host/{engine,metrics,oci}.sh tests/conformance/*.sh tests/conformance/scenarios/*.sh \
@@ -25,6 +25,12 @@ shellcheck deploy/sandbox.sh tests/{release,run,upgrade}.sh \
 shellcheck tests/hosts/{*.sh,init,systemctl} tests/scripts/debian-root.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
     tests/cluster/src/flaky.c deploy/demo/keep/api.c
+
+if [ -x target/tools/bin/actionlint ]; then
+    target/tools/bin/actionlint .github/workflows/*.yml
+else
+    echo "SKIPPED actionlint, because it is installed with micromamba, which is missing"
+fi
 
 deny=target/tools/bin/cargo-deny
 if [ ! -x "$deny" ]; then

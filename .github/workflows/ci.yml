@@ -1,0 +1,79 @@
+# Runs the tests for every change, and publishes the release files for a tag such as v0.2.0. The published install script
+# downloads from that release, or from the repository variable SHOAL_DOWNLOAD_URL.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+env:
+  RUSTUP_TOOLCHAIN: "1.95"
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The tests compare Shoal with Debian 12's dockerd, and their daemons need namespaces, cgroups, kernel modules and a
+    # /tmp that is not an overlay.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --cgroupns host --volume /tmp --volume /lib/modules:/lib/modules:ro
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: git config --global --add safe.directory "$PWD"
+      - run: tests/run.sh
+
+  macos:
+    runs-on: macos-15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: CARGO_PROFILE_RELEASE_STRIP=symbols cargo build --release --locked --package shoal
+      - run: cp target/release/shoal shoal-macos-arm64 && ./shoal-macos-arm64 --version
+      - uses: actions/upload-artifact@v5
+        with:
+          name: macos
+          path: shoal-macos-arm64
+
+  linux:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
+      - run: sudo apt-get update && sudo apt-get install --yes rpm
+      - run: deploy/package.sh
+        env:
+          SHOAL_DOWNLOAD_URL: ${{ vars.SHOAL_DOWNLOAD_URL || format('{0}/{1}/releases/download/{2}', github.server_url, github.repository, github.ref_name) }}
+      - run: sudo tests/release-files.sh
+      - uses: actions/upload-artifact@v5
+        with:
+          name: linux
+          path: target/dist
+
+  publish:
+    needs: [test, macos, linux]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          merge-multiple: true
+      - run: sha256sum shoal-macos-arm64 >>SHA256SUMS && sha256sum --check --strict SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes ./*
+        env:
+          GH_TOKEN: ${{ github.token }}
