@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use shoal_collections::SortedMap;
 use shoal_proto::model::{Id, NodeId, PathFaults, ProbedHost};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::fabric::{Fabric, Host, ingress, serve, service, task_address, task_request, within};
 use super::mesh::{at, sample_backends};
@@ -16,7 +16,7 @@ use crate::plan::TunnelDevice;
 use crate::probe::Prober;
 use crate::{Mechanism, NetworkConfig, NetworkPlanInput, Networks, Peer, Tunnel, TunnelEnd};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Counts the UDP datagrams that a host sends outside the tunnel, apart from the replies to clients.
 const LEAK_COUNTER: &str = "table inet wire { chain out { type filter hook postrouting priority 0; \
@@ -94,7 +94,8 @@ async fn probes_find_the_path_mtu_and_a_lost_tunnel() {
     let begin = Instant::now();
     while !host.ip(&format!("route get {}", TunnelDevice::address_of(node(other)))).contains("mtu 1340") {
         assert!(begin.elapsed() < TIMEOUT, "the path MTU was not found");
-        tokio::task::yield_now().await;
+        // `ip` blocks the thread on which the probers run.
+        sleep(Duration::from_millis(200)).await;
     }
     tunnels.pop();
     let expected = PathFaults { unreachable: [node(other)].into(), ..PathFaults::default() };
