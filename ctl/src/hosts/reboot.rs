@@ -215,7 +215,8 @@ mod tests {
 
     #[test]
     fn a_host_is_done_only_if_it_has_booted_since_it_was_labelled() {
-        let labelled: Node = from_value(json!({"Spec": {"Labels": {REBOOT_FROM: "first"}}})).unwrap();
+        let mut labelled = Node::default();
+        labelled.spec.labels.insert(REBOOT_FROM.to_owned(), "first".to_owned());
         assert!(has_rebooted(&labelled, "second"));
         assert!(!has_rebooted(&labelled, "first"));
         assert!(!has_rebooted(&Node::default(), "second"));
