@@ -74,6 +74,7 @@ pub(crate) struct HistorySampler {
     pub(crate) proxy: ProxyHandle,
     pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
     pub(crate) disks: watch::Receiver<Vec<Disk>>,
+    pub(crate) floating_error: watch::Receiver<Option<String>>,
     /// `None` until the previous daemon's report has been read.
     pub(crate) health: watch::Sender<Option<HealthReport>>,
 }
@@ -176,15 +177,20 @@ impl HistorySampler {
     }
 
     async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
+        let mut floating_error = self.floating_error.clone();
         loop {
-            let report = lock(recorder).report().clone();
+            let mut report = lock(recorder).report().clone();
+            report.floating_error.clone_from(&floating_error.borrow_and_update());
             if self.health.borrow().as_ref() != Some(&report) {
                 self.health.send_replace(Some(report.clone()));
                 // The next frame fails too, and warns.
                 self.history.with_store(move |store| store.as_ref()?.save_report(&report).ok()).await;
                 sleep(HEALTH_REPORT_GAP).await;
             }
-            changed.notified().await;
+            tokio::select! {
+                () = changed.notified() => {}
+                Ok(()) = floating_error.changed() => {}
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use shoal_engine::events::{LocalEvent, LocalEventFeed, LocalEventKind, LocalEvents, now};
 use shoal_engine::{ContainerDefaults, Engine, EngineParts, KEEPER_DIRECTORY, Supervisor, open_user_namespace};
 use shoal_image::{ImageStore, StoreConfig};
-use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig};
+use shoal_network::{HostNetworks, NetworkConfig, NetworkEvent, SwarmConfig, release_floating_addresses};
 use shoal_plugin::Plugins;
 use shoal_proto::model::{AssignmentSet, HealthReport, LoadReport, NodeDescription, NodeId, Repository};
 use shoal_runtime::client::{Keeper, KeeperOptions};
@@ -191,7 +191,7 @@ impl Membership {
         let attachments = saved.assignments.as_ref().map(|set| set.attachments.clone()).unwrap_or_default();
         let attachment_requests =
             self.parts.networks.request_attachments(&attachments, |id| self.parts.containers.may_run(id));
-        let endpoints = SwarmEndpoints::new(networks, self.parts.assignments.subscribe());
+        let endpoints = SwarmEndpoints::new(networks, self.parts.assignments.subscribe(), &self.config.exec_root);
         let mover = self.serve_moves(images.clone());
         let containers = Arc::new(TaskContainers {
             engine: self.parts.containers.clone(),
@@ -245,7 +245,7 @@ impl Membership {
             let _stopped = scope.close().await;
             return Err(error);
         }
-        let collector = self.spawn_collector(downloaded, load, is_disk_full, health);
+        let collector = self.spawn_collector(downloaded, load, is_disk_full, health, &endpoints);
         self.swarm = Some(SwarmParts { driver, endpoints, mover, _collector: collector });
         Ok(())
     }
@@ -280,6 +280,7 @@ impl Membership {
         reports: broadcast::Sender<LoadReport>,
         is_disk_full: watch::Sender<bool>,
         health: watch::Sender<Option<HealthReport>>,
+        endpoints: &SwarmEndpoints,
     ) -> JoinSet<()> {
         let (store, assignments) = (self.parts.images.clone(), self.parts.assignments.subscribe());
         let collector = ImageCollector { store, threshold: self.config.image_gc_threshold, assignments, downloaded };
@@ -299,6 +300,7 @@ impl Membership {
             proxy: self.parts.proxy.clone(),
             assignments: self.parts.assignments.subscribe(),
             disks: disks.subscribe(),
+            floating_error: endpoints.floating_error(),
             health,
         };
         tasks.spawn(boxed(sampler.run(self.parts.events.subscribe().live)));
@@ -309,6 +311,8 @@ impl Membership {
     async fn leave(&mut self) -> Result<(), WorkerError> {
         self.parts.containers.disconnect_overlay_networks().await;
         let Some(SwarmParts { driver, mover, .. }) = &self.swarm else {
+            // A locked manager has no core to release them.
+            release_floating_addresses(&self.config.exec_root).map_err(WorkerError::Networks)?;
             self.parts.forget_swarm().await;
             abandon_moves(&self.parts.containers).await.map_err(WorkerError::Containers)?;
             return StateFiles::open(&self.config.data_root, &self.config.exec_root)?.clear();

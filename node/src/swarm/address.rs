@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use shoal_network::tag_of_link;
+use shoal_network::{floating_addresses, tag_of_link};
 
 /// The default port of the manager listener.
 pub const DEFAULT_PORT: u16 = 2377;
@@ -85,17 +85,18 @@ pub struct InterfaceAddress {
     pub usable: bool,
 }
 
-/// Returns this host's addresses, or an empty list if the kernel call fails.
+/// Returns this host's addresses without the floating ones, or an empty list if the kernel call fails.
 #[must_use]
 pub fn host_addresses() -> Vec<InterfaceAddress> {
     let Ok(interfaces) = getifaddrs() else { return Vec::new() };
+    let floating = floating_addresses();
     let address = |storage: &nix::sys::socket::SockaddrStorage| {
         let v4 = storage.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
         v4.or_else(|| storage.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
     };
     interfaces
         .filter_map(|interface| {
-            let address = interface.address.as_ref().and_then(address)?;
+            let address = interface.address.as_ref().and_then(address).filter(|address| !floating.contains(address))?;
             let usable = interface.flags.contains(InterfaceFlags::IFF_UP)
                 && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
             Some(InterfaceAddress { interface: interface.interface_name, address, usable })

@@ -18,7 +18,7 @@ use crate::firewall::{
 use crate::netlink::{Channel, RouteChannel, commit, find_chain, tables, unmount_namespace};
 use crate::plan::{Step, local_removal};
 use crate::state::{StateFiles, forwarding_marker};
-use crate::{NetworkConfig, NetworkScope, Tag, tag_of_link};
+use crate::{NetworkConfig, NetworkScope, Tag, release_floating_addresses, tag_of_link};
 
 /// The result of [`clean_up`].
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -48,6 +48,8 @@ impl CleanupReport {
 pub fn clean_up(exec_root: &Path) -> CleanupReport {
     let config = NetworkConfig::new(exec_root.to_owned());
     let mut report = CleanupReport::default();
+    let released = report.check("release the floating addresses", release_floating_addresses(exec_root));
+    report.removed.extend(released.into_iter().flatten().map(|address| format!("floating address {address}")));
     for scope in [NetworkScope::Swarm, NetworkScope::Local] {
         let (tag, directory) = (config.tag(scope), config.directory(scope));
         let files = StateFiles::new(directory.clone());
@@ -100,7 +102,7 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
 
 fn remove_tables(tag: Tag, report: &mut CleanupReport) {
     let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else { return };
-    for family in [Family::Inet, Family::Netdev, Family::Bridge] {
+    for family in [Family::Inet, Family::Ip(IpFamily::V4), Family::Ip(IpFamily::V6), Family::Netdev, Family::Bridge] {
         let found = report.check("list nftables tables", tables(&mut channel, family)).unwrap_or_default();
         for table in found.into_iter().filter(|table| table.starts_with(&tag.table())) {
             let object = format!("nftables table {table}");

@@ -26,6 +26,7 @@ mod ebpf;
 mod error;
 mod executor;
 mod firewall;
+mod floating;
 mod host;
 mod host_check;
 mod host_routes;
@@ -61,6 +62,7 @@ pub use desired::{
     PortRange, PublishedPort, PublishedService, TunnelEnd, VirtualService,
 };
 pub use error::NetworkError;
+pub use floating::{FloatingAddresses, floating_addresses, release_floating_addresses};
 pub use host::{
     ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig, HostNetworkError, HostNetworks, LocalMember,
     LocalNetworkRecord, LocalNetworkSpec, LocalNetworkView, NetworkEvent, PortRequest, RequestedAttachments,

@@ -261,6 +261,17 @@ pub(crate) const PROBE_REOPEN: Duration = Duration::from_secs(1);
 /// Probe frames read before yielding: one second of probes from all peers that may probe this node.
 pub(crate) const PROBE_FRAMES_PER_ITERATION: usize = 320;
 
+/// How often a holder of floating addresses looks for other hosts' announcements.
+pub(crate) const FLOATING_TICK: Duration = Duration::from_millis(100);
+/// Announcements, one per tick, after a change. keepalived sends as many.
+pub(crate) const FLOATING_BURST_TICKS: u64 = 5;
+/// As above, during a handover, which takes about half as long.
+pub(crate) const FLOATING_HANDOVER_TICKS: u64 = 100;
+/// Ticks between later announcements, each of which also restores a deleted address.
+pub(crate) const FLOATING_PERIOD_TICKS: u64 = 20;
+/// ARP or ICMPv6 packets read per tick: about as many as a socket's buffer holds.
+pub(crate) const FLOATING_PACKETS_PER_TICK: usize = 512;
+
 /// Age at which the key for encrypted networks is rotated, as in dockerd.
 pub const TUNNEL_KEY_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 

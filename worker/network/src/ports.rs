@@ -105,7 +105,8 @@ pub fn describe_holder(protocol: PortProtocol, port: u16) -> String {
     unknown()
 }
 
-/// Resolves a binding to addresses. For an interface, these are its current addresses except the IPv6 link-local ones.
+/// Resolves a binding to addresses. For an interface, these are its current addresses except the floating and the
+/// IPv6 link-local ones.
 ///
 /// # Errors
 /// Fails if the interface does not exist or has no address.
@@ -120,7 +121,9 @@ pub fn bound_addresses(binding: &HostBinding) -> Result<Vec<IpAddr>, NetworkErro
         let ipv6 = address.as_sockaddr_in6().map(SockaddrIn6::ip).filter(|own| !own.is_unicast_link_local());
         ipv6.map(IpAddr::V6).or_else(|| address.as_sockaddr_in().map(|own| own.ip().into()))
     };
-    let addresses: Vec<IpAddr> = own.filter_map(|found| to_ip(found.address?)).collect();
+    let floating = crate::floating_addresses();
+    let addresses: Vec<IpAddr> =
+        own.filter_map(|found| to_ip(found.address?)).filter(|own| !floating.contains(own)).collect();
     if addresses.is_empty() {
         let remedy = "use an address of this host, or an interface that has one";
         return Err(NetworkError::Invalid { field: "host ip of a published port", value: name.clone(), remedy });

@@ -79,8 +79,9 @@ impl ActionRunner {
         }
     }
 
-    /// Lists the existing networks and containers, for the core to adopt.
-    pub(super) async fn discover_existing(&self) -> Result<(Vec<NetworkId>, Vec<AdoptedContainer>), Failure> {
+    /// Lists the existing networks, floating addresses and containers, for the core to adopt.
+    pub(super) async fn discover_existing(&self) -> Result<[Input; 3], Failure> {
+        let floating = self.endpoints.existing_floating()?;
         let networks = self.endpoints.existing_networks().await?;
         let found = self.containers.existing().await?;
         let alive =
@@ -95,7 +96,7 @@ impl ActionRunner {
             let ExistingContainer { container, task, state, joined } = found;
             AdoptedContainer { task, container, state, endpoint: info, joined }
         });
-        Ok((networks, adopted.collect()))
+        Ok([Input::NetworksFound(networks), Input::FloatingFound(floating), Input::Adopted(adopted.collect())])
     }
 
     /// Extends the lease in the keeper.

@@ -9,12 +9,13 @@ use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::probe::Prober;
 use shoal_network::{
-    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, HostPort, InterfaceOptions,
-    NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses, count_traffic,
+    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, FloatingAddresses, HostPort,
+    InterfaceOptions, NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses,
+    count_traffic,
 };
 use shoal_proto::model::{
-    AssignmentSet, EndpointOptions, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig, PublishMode,
-    ServiceSet, TaskId, TaskTraffic, container_id,
+    AssignmentSet, EndpointOptions, FloatingRole, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig,
+    PublishMode, ServiceSet, TaskId, TaskTraffic, container_id,
 };
 use shoal_worker_core::{EndpointInfo, EndpointPlan, Failure, Input, ProbedHost};
 use tokio::sync::{mpsc, watch};
@@ -29,11 +30,21 @@ pub(crate) struct SwarmEndpoints {
     assignments: watch::Receiver<Arc<AssignmentSet>>,
     /// Started by [`Endpoints::watch`], which provides the channel for its reports.
     prober: Arc<OnceLock<Prober>>,
+    floating: Arc<FloatingAddresses>,
 }
 
 impl SwarmEndpoints {
-    pub(crate) fn new(networks: SwarmNetworks, assignments: watch::Receiver<Arc<AssignmentSet>>) -> Self {
-        Self { networks, assignments, prober: Arc::default() }
+    pub(crate) fn new(
+        networks: SwarmNetworks,
+        assignments: watch::Receiver<Arc<AssignmentSet>>,
+        exec_root: &Path,
+    ) -> Self {
+        let floating = Arc::new(FloatingAddresses::new(exec_root.to_owned()));
+        Self { networks, assignments, prober: Arc::default(), floating }
+    }
+
+    pub(crate) fn floating_error(&self) -> watch::Receiver<Option<String>> {
+        self.floating.error()
     }
 
     /// Changes this node's data path address.
@@ -79,6 +90,24 @@ impl Endpoints for SwarmEndpoints {
         if let Some(prober) = self.prober.get() {
             prober.set(network, hosts);
         }
+    }
+
+    fn existing_floating(&self) -> Result<SortedSet<IpAddr>, Failure> {
+        self.floating.existing().map_err(failure)
+    }
+
+    fn set_floating(
+        &self,
+        roles: SortedMap<IpAddr, FloatingRole>,
+        announced: SortedSet<IpAddr>,
+        inputs: mpsc::Sender<Input>,
+    ) {
+        // It fails only if the driver has stopped.
+        self.floating.set(
+            roles,
+            announced,
+            Box::new(move |address| drop(inputs.blocking_send(Input::FloatingHeard(address)))),
+        );
     }
 
     async fn set_services(&self, services: &ServiceSet) -> Result<(), Failure> {

@@ -226,11 +226,12 @@ impl Driver {
         let _known = self.attachment_requests.wait_for(Option::is_some).await.is_ok();
         loop {
             match self.runner.discover_existing().await {
-                Ok((networks, containers)) => {
+                Ok(found) => {
                     let attachments = self.requested_attachments();
                     let mut inputs = self.held_images();
                     let moves = Input::Move(MoveInput::Found(self.moves.records()));
-                    inputs.extend([attachments, Input::NetworksFound(networks), moves, Input::Adopted(containers)]);
+                    inputs.extend([attachments, moves]);
+                    inputs.extend(found);
                     self.handle_inputs(inputs).await;
                     return;
                 }
@@ -417,6 +418,9 @@ impl Driver {
             Action::AnnounceShutdown => self.announcer.announce(Departure::Shutdown),
             Action::Resync => self.outgoing.resync(),
             Action::Probe { network, hosts } => self.runner.endpoints.probe(network, hosts),
+            Action::SetFloating { roles, announced } => {
+                self.runner.endpoints.set_floating(roles, announced, self.inputs.clone())
+            }
             Action::ArmTimer { at } => self.timer = Some(at),
             Action::CancelPull { pull } => {
                 if let Some(running) = self.pulls.remove(&pull) {

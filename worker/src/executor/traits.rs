@@ -13,8 +13,8 @@ use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
-    DataJobAssignment, DataJobId, ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId, Peers,
-    PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
+    DataJobAssignment, DataJobId, FloatingRole, ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId,
+    Peers, PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{
     AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, JoinedTasks, MoveRecord, MoveStep,
@@ -73,6 +73,15 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     fn watch(&self, inputs: mpsc::Sender<Input>);
     /// Replaces the set of probed hosts. This is synchronous, so that calls take effect in order.
     fn probe(&self, network: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>);
+    /// Lists the floating addresses that an earlier daemon added.
+    fn existing_floating(&self) -> Result<SortedSet<IpAddr>, Failure>;
+    /// Replaces the floating addresses, and sends other hosts' announcements of them to the core.
+    fn set_floating(
+        &self,
+        roles: SortedMap<IpAddr, FloatingRole>,
+        announced: SortedSet<IpAddr>,
+        inputs: mpsc::Sender<Input>,
+    );
     /// Creates a container's network namespace and interfaces.
     async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<TaskEndpoint, Failure>;
     /// Removes a container's endpoint.

@@ -148,12 +148,16 @@ pub(crate) enum Match {
     SentToHost,
     SourceIn(Cidr),
     DestinationIn(Cidr),
+    /// The connection's destination before DNAT.
+    OriginalDestination(IpAddr),
     /// The destination is one of this host's addresses.
     DestinationLocal,
     /// The connection's destination was translated.
     Translated,
     /// The first packet of a connection.
     New,
+    /// A TCP segment without SYN that belongs to no known connection.
+    Midstream,
     /// The packet is in the connection's reply direction.
     Reply,
     Transport(PortProtocol),
@@ -227,6 +231,15 @@ pub(crate) enum Action {
     },
     /// Adds the input interface, paired with itself, to this set.
     AddInLinkPair(&'static str),
+    /// Sends the packet unchanged to another host instead.
+    Divert(NextHop),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NextHop {
+    pub(crate) address: IpAddr,
+    /// The interface's index, which a link-local address needs.
+    pub(crate) link: Option<u32>,
 }
 
 impl IpFamily {
@@ -395,9 +408,11 @@ impl fmt::Display for Match {
             Self::LinksAmong(set) => write!(out, "iif . oif @{set}"),
             Self::SourceIn(subnet) => write!(out, "{} saddr {subnet}", IpFamily::of(subnet.address)),
             Self::DestinationIn(subnet) => write!(out, "{} daddr {subnet}", IpFamily::of(subnet.address)),
+            Self::OriginalDestination(address) => write!(out, "ct original {} daddr {address}", IpFamily::of(*address)),
             Self::DestinationLocal => write!(out, "fib daddr type local"),
             Self::Translated => write!(out, "ct status dnat"),
             Self::New => write!(out, "ct state new"),
+            Self::Midstream => write!(out, "ct state new,invalid tcp flags ! syn"),
             Self::Reply => write!(out, "ct direction reply"),
             Self::Transport(protocol) => write!(out, "meta l4proto {}", protocol_name(*protocol)),
             Self::PortIn(set) => write!(out, "meta l4proto . th dport @{set}"),
@@ -455,6 +470,8 @@ impl fmt::Display for Action {
                 let bit = 8 * u32::from(*offset);
                 write!(out, "@nh,{bit},8 set {value} ether daddr set ether saddr ether saddr set {from} fwd to iif")
             }
+            Self::Divert(NextHop { address, link: None }) => write!(out, "dup to {address} drop"),
+            Self::Divert(NextHop { address, link: Some(link) }) => write!(out, "dup to {address} device {link} drop"),
             Self::AddInLinkPair(set) => write!(out, "add @{set} {{ iif . iif }}"),
         }
     }

@@ -8,6 +8,7 @@
 //! - `isolation`: the bridge-family table that isolates containers on the gateway bridge.
 //! - `forwarding`: the filter for hosts on which Shoal enabled IP forwarding.
 //! - `fallback_port`: the rewrite to the fallback VXLAN port.
+//! - `floating`: passes on or resets the connections that began on another holder of a floating address.
 //! - `container`: the tables that route a container's replies.
 //! - `host_deny_rules`: mirrors the host firewall's rules for ports.
 //! - `ipv6_loopback`: the return path for replies to ::1.
@@ -20,6 +21,7 @@ mod ast;
 mod batch;
 mod container;
 mod fallback_port;
+mod floating;
 mod forwarding;
 mod host;
 mod host_deny_rules;
@@ -35,11 +37,13 @@ mod vip_dnat;
 mod tests;
 
 pub(super) use ast::{
-    Action, ChainHook, Change, Element, ElementValue, Family, Hook, IpFamily, Key, Match, Rule, SetKind, Transaction,
+    Action, ChainHook, Change, Element, ElementValue, Family, Hook, IpFamily, Key, Match, NextHop, Rule, SetKind,
+    Transaction,
 };
 use batch::ElementBatch;
 pub(super) use container::{ReplyHook, container_rules};
 pub(super) use fallback_port::fallback_port_rules;
+pub(super) use floating::{NextHops, floating_rules};
 pub(super) use forwarding::{
     BRIDGE_GROUP, FORWARD_CHAIN, forwarding_rules, forwarding_table_removal, is_docker_bridge,
 };

@@ -28,6 +28,7 @@ use crate::plan::{Port, Route, Step};
 
 mod drift;
 mod dump;
+mod floating;
 mod macvlan;
 mod neighbour;
 

@@ -6,6 +6,7 @@ mod bridge_settings;
 mod cleanup;
 mod encrypted;
 mod fabric;
+mod floating;
 mod forwarding;
 mod ip_forward;
 mod kernels;

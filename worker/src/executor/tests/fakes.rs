@@ -1,5 +1,6 @@
 //! In-memory images, networks and containers. Like real containers, these survive a restart of the driver.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,9 +9,9 @@ use shoal_async_trait::async_trait;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::PortReadiness;
 use shoal_proto::model::{
-    GenericResources, Id, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment, NetworkId, NodeId, Peers,
-    PullCredentials, ServiceId, ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState, TaskStatus,
-    TaskTraffic, Timestamp, Version,
+    FloatingRole, GenericResources, Id, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment, NetworkId,
+    NodeId, Peers, PullCredentials, ServiceId, ServiceSet, Task, TaskAssignment, TaskExit, TaskId, TaskSpec, TaskState,
+    TaskStatus, TaskTraffic, Timestamp, Version,
 };
 use shoal_worker_core::{
     AdoptedState, ContainerExit, EndpointInfo, EndpointPlan, Failure, FailureKind, Input, ProbedHost,
@@ -145,6 +146,12 @@ impl Endpoints for FakeEndpoints {
     fn probe(&self, _: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>) {
         self.probed.send_replace(hosts.into_keys().collect());
     }
+
+    fn existing_floating(&self) -> Result<SortedSet<IpAddr>, Failure> {
+        Ok(SortedSet::new())
+    }
+
+    fn set_floating(&self, _: SortedMap<IpAddr, FloatingRole>, _: SortedSet<IpAddr>, _: mpsc::Sender<Input>) {}
 
     async fn set_peers(&self, _: NetworkId, _: &Peers) -> Result<(), Failure> {
         Ok(())

@@ -11,7 +11,7 @@ use shoal_proto::model::{Cidr, PortProtocol};
 use super::super::attribute::{bytes, nest, number, text};
 use super::{Encoder, LIST_ELEMENT, NEW_ELEMENTS, NEW_SET, SET_MAP, address_type};
 use crate::MacAddress;
-use crate::firewall::{Action, IpFamily, Match, Rule};
+use crate::firewall::{Action, IpFamily, Match, NextHop, Rule};
 
 impl Encoder<'_> {
     /// Returns a rule's expressions. For a load-balancing action, first emits its anonymous map.
@@ -76,15 +76,9 @@ impl Program {
             Match::Ipv4 => self.meta_is(META_NFPROTO, &[NFPROTO_IPV4]),
             Match::Ipv6 => self.meta_is(META_NFPROTO, &[NFPROTO_IPV6]),
             Match::InLink(name) => self.meta_is(META_IIFNAME, &link_name(name)),
-            Match::InLinkNot(name) => {
-                self.load_meta(META_IIFNAME, FIRST);
-                self.compare(false, &link_name(name));
-            }
+            Match::InLinkNot(name) => self.meta_is_not(META_IIFNAME, &link_name(name)),
             Match::OutLink(name) => self.meta_is(META_OIFNAME, &link_name(name)),
-            Match::OutLinkNot(name) => {
-                self.load_meta(META_OIFNAME, FIRST);
-                self.compare(false, &link_name(name));
-            }
+            Match::OutLinkNot(name) => self.meta_is_not(META_OIFNAME, &link_name(name)),
             Match::InLinkPrefix(prefix) => self.meta_is(META_IIFNAME, prefix.as_bytes()),
             Match::OutLinkPrefix(prefix) => self.meta_is(META_OIFNAME, prefix.as_bytes()),
             Match::InBridge => self.meta_is(META_IIFKIND, &link_name("bridge")),
@@ -98,12 +92,14 @@ impl Program {
             Match::SentToHost => self.meta_is(META_PKTTYPE, &[libc::PACKET_HOST]),
             Match::SourceIn(subnet) => self.address_in(Side::Source, subnet),
             Match::DestinationIn(subnet) => self.address_in(Side::Destination, subnet),
+            Match::OriginalDestination(address) => self.original_destination(*address),
             Match::DestinationLocal => {
                 self.add("fib", vec![number(1, FIRST), number(2, FIB_ADDRESS_TYPE), number(3, FIB_DESTINATION)]);
                 self.compare(true, &ROUTE_LOCAL.to_ne_bytes());
             }
             Match::Translated => self.connection_has(CONNECTION_STATUS, STATUS_DESTINATION_TRANSLATED),
             Match::New => self.connection_has(CONNECTION_STATE, STATE_NEW),
+            Match::Midstream => self.midstream(),
             Match::Reply => {
                 self.load_connection(CONNECTION_DIRECTION);
                 self.compare(true, &[DIRECTION_REPLY]);
@@ -135,10 +131,7 @@ impl Program {
                 self.load_payload(PAYLOAD_NETWORK, 0, 8, FIRST);
                 self.compare(true, start);
             }
-            Match::Marked => {
-                self.load_meta(META_MARK, FIRST);
-                self.compare(false, &[0; 4]);
-            }
+            Match::Marked => self.meta_is_not(META_MARK, &[0; 4]),
             Match::MarkedAs(mark) => self.meta_is(META_MARK, &mark.to_ne_bytes()),
         }
     }
@@ -211,8 +204,36 @@ impl Program {
             }
             Action::ForwardToLoopback => self.forward_to_loopback(),
             Action::Reflect { offset, value, from } => self.reflect(*offset, *value, *from),
+            Action::Divert(next_hop) => self.divert(*next_hop),
             Action::AddInLinkPair(set) => self.add_in_link_pair(set),
         }
+    }
+
+    fn original_destination(&mut self, address: IpAddr) {
+        let key = if address.is_ipv4() { CONNECTION_DESTINATION_IPV4 } else { CONNECTION_DESTINATION_IPV6 };
+        self.add("ct", vec![number(2, key), number(1, FIRST), bytes(3, &[DIRECTION_ORIGINAL])]);
+        self.compare(true, &octets(address));
+    }
+
+    fn midstream(&mut self) {
+        const FLAGS_OFFSET: u32 = 13;
+        const SYN: u8 = 2;
+        self.connection_has(CONNECTION_STATE, STATE_NEW | STATE_INVALID);
+        self.load_payload(PAYLOAD_TRANSPORT, FLAGS_OFFSET, 1, FIRST);
+        self.mask(&[SYN]);
+        self.compare(true, &[0]);
+    }
+
+    fn divert(&mut self, NextHop { address, link }: NextHop) {
+        self.load_value(&octets(address));
+        let mut attributes = vec![number(1, FIRST)];
+        if let Some(link) = link {
+            let register = after_address(IpFamily::of(address));
+            self.add("immediate", vec![number(1, register), nest(2, &[bytes(1, &link.to_ne_bytes())])]);
+            attributes.push(number(2, register));
+        }
+        self.add("dup", attributes);
+        self.emit_verdict(VERDICT_DROP, None);
     }
 
     fn payload_is(&mut self, base: u32, offset: u32, value: u16) {
@@ -323,6 +344,11 @@ impl Program {
     fn meta_is(&mut self, key: u32, value: &[u8]) {
         self.load_meta(key, FIRST);
         self.compare(true, value);
+    }
+
+    fn meta_is_not(&mut self, key: u32, value: &[u8]) {
+        self.load_meta(key, FIRST);
+        self.compare(false, value);
     }
 
     fn connection_has(&mut self, key: u32, bit: u32) {
@@ -474,6 +500,7 @@ const NFPROTO_IPV4: u8 = 2;
 const NFPROTO_IPV6: u8 = 10;
 
 const CONNECTION_STATE: u32 = 0;
+const STATE_INVALID: u32 = 1;
 const STATE_NEW: u32 = 1 << 3;
 const CONNECTION_DIRECTION: u32 = 1;
 const DIRECTION_ORIGINAL: u8 = 0;
@@ -483,6 +510,8 @@ const CONNECTION_STATUS: u32 = 2;
 const CONNECTION_MARK: u32 = 3;
 /// `NFT_CT_PROTO_DST`.
 const CONNECTION_PORT: u32 = 12;
+const CONNECTION_DESTINATION_IPV4: u32 = 20;
+const CONNECTION_DESTINATION_IPV6: u32 = 22;
 const STATUS_DESTINATION_TRANSLATED: u32 = 1 << 5;
 
 const FIB_ADDRESS_TYPE: u32 = 3;

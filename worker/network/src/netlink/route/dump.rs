@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use netlink_packet_route::address::{AddressAttribute, AddressMessage};
+use netlink_packet_route::address::AddressMessage;
 use netlink_packet_route::link::{
     BridgePortState, InfoBridgePort, InfoData, InfoPortData, InfoVxlan, LinkAttribute, LinkInfo, LinkLayerType,
     LinkMessage,
@@ -28,6 +28,8 @@ pub(crate) struct FoundLink {
     /// The UDP port, if this is a VXLAN interface.
     pub(crate) port: Option<u16>,
     pub(crate) vni: Option<u32>,
+    /// `None` unless this is an Ethernet interface.
+    pub(crate) mac: Option<MacAddress>,
 }
 
 impl FoundLink {
@@ -80,34 +82,16 @@ impl RouteChannel {
 
     /// Lists the addresses of all interfaces.
     pub(crate) fn addresses(&mut self) -> io::Result<SortedSet<IpAddr>> {
-        let mut addresses = SortedSet::new();
-        for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
-            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
-            addresses.extend(message.attributes.iter().filter_map(|attribute| match attribute {
-                AddressAttribute::Local(address) | AddressAttribute::Address(address @ IpAddr::V6(_)) => Some(*address),
-                _ => None,
-            }));
-        }
-        Ok(addresses)
+        Ok(self.owned_addresses()?.iter().map(|found| found.address).collect())
     }
 
     /// Returns the interface that has this address.
     pub(crate) fn link_of_address(&mut self, address: IpAddr) -> io::Result<Option<FoundLink>> {
-        let found = self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
-        let index = found.iter().find_map(|message| match message {
-            RouteNetlinkMessage::NewAddress(message) => message
-                .attributes
-                .iter()
-                // For IPv6 the kernel reports the address as IFA_ADDRESS only.
-                .any(|attribute| match attribute {
-                    AddressAttribute::Local(found) => *found == address,
-                    AddressAttribute::Address(found) => *found == address && address.is_ipv6(),
-                    _ => false,
-                })
-                .then_some(message.header.index),
-            _ => None,
-        });
-        let Some(index) = index else { return Ok(None) };
+        let found = self.owned_addresses()?.into_iter().find(|found| found.address == address);
+        found.map_or(Ok(None), |found| self.link_by_index(found.link))
+    }
+
+    pub(crate) fn link_by_index(&mut self, index: u32) -> io::Result<Option<FoundLink>> {
         Ok(self.link_at(index)?.iter().find_map(found_link))
     }
 
@@ -203,11 +187,15 @@ fn read_vxlan(info: &LinkInfo, found: &mut FoundLink) {
 
 fn found_link(message: &RouteNetlinkMessage) -> Option<FoundLink> {
     let RouteNetlinkMessage::NewLink(message) = message else { return None };
-    let mut found = FoundLink { name: String::new(), index: message.header.index, mtu: 0, port: None, vni: None };
+    let mut found =
+        FoundLink { name: String::new(), index: message.header.index, mtu: 0, port: None, vni: None, mac: None };
     for attribute in &message.attributes {
         match attribute {
             LinkAttribute::IfName(name) => found.name.clone_from(name),
             LinkAttribute::Mtu(mtu) => found.mtu = *mtu,
+            LinkAttribute::Address(mac) if message.header.link_layer_type == LinkLayerType::Ether => {
+                found.mac = mac.as_slice().try_into().ok().map(MacAddress);
+            }
             LinkAttribute::LinkInfo(infos) => infos.iter().for_each(|info| read_vxlan(info, &mut found)),
             _ => {}
         }
@@ -237,7 +225,7 @@ fn route_destination(message: &RouteNetlinkMessage) -> Option<Cidr> {
 }
 
 /// Returns the indexes of a route's output interfaces.
-fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
+pub(super) fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
     let RouteNetlinkMessage::NewRoute(message) = message else { return Vec::new() };
     let links = message.attributes.iter().flat_map(|attribute| match attribute {
         RouteAttribute::Oif(link) => vec![*link],

@@ -94,7 +94,7 @@ fn tunnel(index: u32, mac: MacAddress, host: IpAddr) -> NeighbourMessage {
     message
 }
 
-fn neighbour(index: u32, address: IpAddr) -> NeighbourMessage {
+pub(super) fn neighbour(index: u32, address: IpAddr) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header.family = family(address);
     message.header.ifindex = index;
@@ -103,14 +103,14 @@ fn neighbour(index: u32, address: IpAddr) -> NeighbourMessage {
     message
 }
 
-fn destination(address: IpAddr) -> NeighbourAddress {
+pub(super) fn destination(address: IpAddr) -> NeighbourAddress {
     match address {
         IpAddr::V4(address) => NeighbourAddress::Inet(address),
         IpAddr::V6(address) => NeighbourAddress::Inet6(address),
     }
 }
 
-fn added(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {
+pub(super) fn added(message: NeighbourMessage) -> Request<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE, &[])
 }
 

@@ -1,0 +1,134 @@
+//! This host's floating addresses. The worker core decides which it has and announces.
+//!
+//! They have a thread of their own, so that a failover does not wait for the network actor. It runs only while the host
+//! has an address. The routing mesh and the proxy answer on every local address, so neither is told. Invariant: only an
+//! address that carries this daemon's tag is removed.
+
+mod announcer;
+mod holder;
+
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::Thread;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::model::FloatingRole;
+use tokio::sync::watch;
+
+use crate::limits::FLOATING_TICK;
+use crate::netlink::RouteChannel;
+use crate::{NetworkError, Tag};
+use holder::{Holder, Wanted};
+
+/// Maintains the floating addresses of one daemon. They stay in the kernel when it is dropped.
+#[derive(Debug)]
+pub struct FloatingAddresses {
+    exec_root: PathBuf,
+    shared: Arc<Mutex<Shared>>,
+    error: watch::Sender<Option<String>>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// A change that the thread has not seen yet.
+    next: Option<Wanted>,
+    thread: Option<Thread>,
+}
+
+impl FloatingAddresses {
+    #[must_use]
+    pub fn new(exec_root: PathBuf) -> Self {
+        Self { exec_root, shared: Arc::default(), error: watch::Sender::default() }
+    }
+
+    /// Returns the addresses that an earlier run left in the kernel.
+    pub fn existing(&self) -> Result<SortedSet<IpAddr>, NetworkError> {
+        let tag = Tag::of_path(&self.exec_root);
+        let found =
+            RouteChannel::open(0).and_then(|mut routes| routes.owned_addresses()).map_err(failed("list addresses"))?;
+        Ok(found.iter().filter(|found| found.is_of(tag)).map(|found| found.address).collect())
+    }
+
+    /// Watches why an address cannot be added, announced or removed. That is retried.
+    #[must_use]
+    pub fn error(&self) -> watch::Receiver<Option<String>> {
+        self.error.subscribe()
+    }
+
+    /// Replaces the addresses in the caller's network namespace, without waiting. `heard` is called when another host
+    /// announces one.
+    pub fn set(
+        &self,
+        roles: SortedMap<IpAddr, FloatingRole>,
+        announced: SortedSet<IpAddr>,
+        heard: Box<dyn Fn(IpAddr) + Send>,
+    ) {
+        let mut shared = lock(&self.shared);
+        shared.next = Some(Wanted { roles, announced });
+        if let Some(thread) = &shared.thread {
+            return thread.unpark();
+        }
+        let holder = Holder::new(self.exec_root.clone());
+        let state = Arc::clone(&self.shared);
+        let error = self.error.clone();
+        match std::thread::Builder::new().name("floating".to_owned()).spawn(move || run(holder, &state, &error, &heard))
+        {
+            Ok(thread) => shared.thread = Some(thread.thread().clone()),
+            Err(error) => report(&self.error, Err(failed("start the thread for floating addresses")(error))),
+        }
+    }
+}
+
+fn run(mut holder: Holder, shared: &Arc<Mutex<Shared>>, error: &watch::Sender<Option<String>>, heard: &dyn Fn(IpAddr)) {
+    loop {
+        let is_dropped = Arc::strong_count(shared) == 1;
+        let mut state = lock(shared);
+        if let Some(wanted) = state.next.take() {
+            holder.want(wanted);
+        } else if is_dropped || (holder.wants_nothing() && error.borrow().is_none()) {
+            state.thread = None;
+            return;
+        }
+        drop(state);
+        if let Some(outcome) = holder.tick(heard) {
+            report(error, outcome);
+        }
+        std::thread::park_timeout(FLOATING_TICK);
+    }
+}
+
+fn report(last: &watch::Sender<Option<String>>, outcome: Result<(), NetworkError>) {
+    let error = outcome.err().map(|error| shoal_fs::chain(&error));
+    if *last.borrow() != error {
+        if let Some(error) = &error {
+            tracing::error!(error, "failed to maintain the floating addresses; retrying");
+        }
+        last.send_replace(error);
+    }
+}
+
+/// Removes the floating addresses of a daemon that does not maintain them, and returns them.
+pub fn release_floating_addresses(exec_root: &Path) -> Result<SortedSet<IpAddr>, NetworkError> {
+    let found = FloatingAddresses::new(exec_root.to_owned()).existing()?;
+    if !found.is_empty() {
+        Holder::new(exec_root.to_owned()).refresh()?;
+    }
+    Ok(found)
+}
+
+/// Returns the floating addresses that any daemon has added to this host, which must not be taken for its own.
+#[must_use]
+pub fn floating_addresses() -> SortedSet<IpAddr> {
+    let found = RouteChannel::open(0).and_then(|mut routes| routes.owned_addresses()).unwrap_or_default();
+    found.iter().filter(|found| found.is_floating()).map(|found| found.address).collect()
+}
+
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn failed(step: &str) -> impl FnOnce(io::Error) -> NetworkError {
+    move |source| NetworkError::Kernel { step: step.to_owned(), source }
+}

@@ -1,0 +1,134 @@
+//! Adds, finds and removes floating addresses.
+//!
+//! Such an address has no prefix route, so its metric is free to hold the daemon's tag. Unlike a file, that record
+//! cannot outlive the address or be lost in a crash.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo};
+use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage, NeighbourState};
+use netlink_packet_route::route::{RouteAttribute, RouteMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use nix::libc::{EADDRNOTAVAIL, ENODEV, IFNAMSIZ};
+use shoal_proto::model::Cidr;
+
+use super::dump::route_links;
+use super::neighbour::{added, destination, neighbour};
+use super::{FoundLink, Request, RouteChannel, family, request};
+use crate::Tag;
+use crate::firewall::NextHop;
+
+/// The metric's first byte. The tag fills the others.
+const FLOATING_METRIC: u32 = 0x5f00_0000;
+
+/// An address of this host, with the metric that tells who added it.
+#[derive(Debug)]
+pub(crate) struct OwnedAddress {
+    pub(crate) address: IpAddr,
+    pub(crate) link: u32,
+    metric: u32,
+}
+
+impl OwnedAddress {
+    pub(crate) fn is_floating(&self) -> bool {
+        self.metric & 0xff00_0000 == FLOATING_METRIC
+    }
+
+    pub(crate) fn is_of(&self, tag: Tag) -> bool {
+        self.metric == FLOATING_METRIC | tag.number()
+    }
+}
+
+impl RouteChannel {
+    /// Lists the addresses of all interfaces.
+    pub(crate) fn owned_addresses(&mut self) -> io::Result<Vec<OwnedAddress>> {
+        let mut found = Vec::new();
+        for message in self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))? {
+            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
+            let mut address = None;
+            let mut metric = 0;
+            for attribute in message.attributes {
+                match attribute {
+                    // For IPv6 the kernel reports the address as IFA_ADDRESS only, unless that is a peer's.
+                    AddressAttribute::Local(local) => address = Some(local),
+                    AddressAttribute::Address(other) => address = address.or(Some(other)),
+                    AddressAttribute::RoutePriority(priority) => metric = priority,
+                    _ => {}
+                }
+            }
+            found.extend(address.map(|address| OwnedAddress { address, link: message.header.index, metric }));
+        }
+        Ok(found)
+    }
+
+    /// Adds an address that the kernel does not choose as a source: one of host scope, or a deprecated one.
+    pub(crate) fn add_floating(&mut self, address: IpAddr, link: &FoundLink, tag: Tag) -> io::Result<()> {
+        let mut message = address_message(address, link.index);
+        message.attributes.push(AddressAttribute::RoutePriority(FLOATING_METRIC | tag.number()));
+        if address.is_ipv4() {
+            message.header.scope = AddressScope::Host;
+            // That scope is listed first. With a label, `ifconfig` and the like still find the interface's own address.
+            let label = format!("{}:f", link.name);
+            message.attributes.extend((label.len() < IFNAMSIZ).then_some(AddressAttribute::Label(label)));
+        } else {
+            let mut lifetimes = CacheInfo::default();
+            lifetimes.ifa_valid = u32::MAX;
+            message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+        }
+        self.perform_one(request(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL, &[]))
+    }
+
+    pub(crate) fn remove_floating(&mut self, found: &OwnedAddress) -> io::Result<()> {
+        let message = RouteNetlinkMessage::DelAddress(address_message(found.address, found.link));
+        self.perform_one(request(message, 0, &[EADDRNOTAVAIL, ENODEV]))
+    }
+
+    /// Returns the interface of the route to an address.
+    pub(crate) fn link_towards(&mut self, address: IpAddr) -> io::Result<Option<FoundLink>> {
+        let mut wanted = RouteMessage::default();
+        wanted.header.address_family = family(address);
+        wanted.header.destination_prefix_length = Cidr::host(address).prefix;
+        wanted.attributes.push(RouteAttribute::Destination(address.into()));
+        // Each kind of missing or rejecting route has its own error.
+        let found = self.channel.get(RouteNetlinkMessage::GetRoute(wanted)).unwrap_or_default();
+        found.iter().flat_map(route_links).next().map_or(Ok(None), |index| self.link_by_index(index))
+    }
+
+    /// Makes an IPv4 neighbour usable as a next hop for IPv6, through a neighbour entry that expires by itself.
+    pub(crate) fn ipv6_next_hop(&mut self, host: Ipv4Addr) -> io::Result<Option<NextHop>> {
+        let mut wanted = NeighbourMessage::default();
+        wanted.header.family = AddressFamily::Inet;
+        let key = NeighbourAttribute::Destination(destination(host.into()));
+        for message in self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))? {
+            let RouteNetlinkMessage::NewNeighbour(found) = message else { continue };
+            let mac = found.attributes.iter().find(|one| matches!(one, NeighbourAttribute::LinkLayerAddress(_)));
+            if let Some(mac) = mac
+                && found.attributes.contains(&key)
+            {
+                let address = Ipv6Addr::from_bits((0xfe80 << 112) | host.to_ipv6_mapped().to_bits()).into();
+                let mut entry = neighbour(found.header.ifindex, address);
+                entry.header.state = NeighbourState::Reachable;
+                entry.attributes.push(mac.clone());
+                self.perform_one(added(entry))?;
+                return Ok(Some(NextHop { address, link: Some(found.header.ifindex) }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn perform_one(&mut self, request: Request<RouteNetlinkMessage>) -> io::Result<()> {
+        self.channel.perform(vec![request]).map_err(|rejection| rejection.error)
+    }
+}
+
+fn address_message(address: IpAddr, link: u32) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    message.header.family = family(address);
+    message.header.prefix_len = Cidr::host(address).prefix;
+    message.header.index = link;
+    message.attributes.extend([AddressAttribute::Local(address), AddressAttribute::Address(address)]);
+    message
+}
