@@ -74,37 +74,29 @@ impl Firewall {
     /// Returns the commands that admit the nodes at `sources`, one on each line. Repeating them changes nothing.
     pub(super) fn rules(self, openings: &Openings, sources: &[IpAddr]) -> String {
         let data_port = openings.data_port;
-        let mut ports = Port::between_nodes(data_port, openings.is_encrypted);
-        ports.insert(1, Port::Udp(NODE_PORT));
-        let mut allowed: Vec<_> = sources.iter().map(|source| (source.to_string(), ports.clone())).collect();
-        allowed.push((TUNNEL_SUBNET.to_owned(), vec![Port::Udp(data_port - 1)]));
-        allowed.push((openings.pool.clone(), vec![Port::Tcp(data_port - 2), Port::Udp(data_port - 2)]));
+        let mut udp = vec![NODE_PORT, data_port + 1];
+        if !openings.is_encrypted {
+            udp.extend([data_port, data_port - 3]);
+        }
+        let mut allowed = Vec::new();
+        for source in sources {
+            allowed.extend([(source.to_string(), "tcp", vec![NODE_PORT]), (source.to_string(), "udp", udp.clone())]);
+        }
+        allowed.extend(["tcp", "udp"].map(|protocol| (openings.pool.clone(), protocol, vec![data_port - 2])));
+        allowed.push((TUNNEL_SUBNET.to_owned(), "udp", vec![data_port - 1]));
         let mut lines = Vec::new();
-        for (source, ports) in allowed {
-            let numbers = |wanted: &str| {
-                let of_protocol = ports.iter().filter_map(|port| match port {
-                    Port::Tcp(number) => (wanted == "tcp").then(|| number.to_string()),
-                    Port::Udp(number) => (wanted == "udp").then(|| number.to_string()),
-                });
-                of_protocol.collect::<Vec<_>>()
-            };
+        for (source, protocol, ports) in allowed {
+            let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+            if self == Self::Ufw {
+                lines.push(format!("ufw allow from {source} to any port {} proto {protocol}", ports.join(",")));
+                continue;
+            }
             let family = if source.contains(':') { "ipv6" } else { "ipv4" };
-            let mut rich_rules = String::new();
-            for protocol in ["tcp", "udp"] {
-                let numbers = numbers(protocol);
-                if self == Self::Ufw && !numbers.is_empty() {
-                    lines.push(format!("ufw allow from {source} to any port {} proto {protocol}", numbers.join(",")));
-                }
-                for port in numbers {
-                    rich_rules += &format!(
-                        " --add-rich-rule='rule family={family} source address={source} port port={port} protocol={protocol} accept'"
-                    );
-                }
-            }
-            if self == Self::Firewalld {
-                // A reload would drop the rules that others have added at runtime.
-                lines.extend([format!("firewall-cmd{rich_rules}"), format!("firewall-cmd --permanent{rich_rules}")]);
-            }
+            let start = format!(" --add-rich-rule='rule family={family} source address={source} port");
+            let rules: String =
+                ports.iter().map(|port| format!("{start} port={port} protocol={protocol} accept'")).collect();
+            // A reload would drop the rules that others have added at runtime.
+            lines.extend([format!("firewall-cmd{rules}"), format!("firewall-cmd --permanent{rules}")]);
         }
         lines.join("\n")
     }

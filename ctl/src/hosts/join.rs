@@ -24,7 +24,6 @@ use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::enum_value::parse_enum;
 use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::output::console::{note, print, print_line};
-use crate::output::table::aligned;
 use crate::transport::select::ConnectionFlags;
 use crate::transport::ssh::quote;
 use crate::transport::{Client, SwarmContext};
@@ -91,12 +90,14 @@ pub(crate) async fn create(args: CreateArgs, connection: &ConnectionFlags) -> Re
         return Ok(EXIT_SUCCESS);
     }
     let manager = run.apply(&LocateFlags::default()).await?;
-    let swarm = add_floating_addresses(&manager, &run.request.floating).await?;
-    let saved = config.swarm_context(&name)?.filter(|context| context.swarm == swarm);
-    if saved.is_none() {
+    let swarm = fetch_swarm(&manager).await?.cluster.id;
+    if config.swarm_context(&name)?.is_none_or(|context| context.swarm != swarm) {
         config.save_swarm_context(&SwarmContext { name: name.clone(), swarm, managers: run.managers() })?;
     }
     config.select_context(&name)?;
+    // An address never moves back, so its first holder is chosen only when all nodes are there.
+    let add_addresses = async || add_floating_addresses(&manager, &run.request.floating).await.map(|()| true);
+    wait_until("the swarm has its floating addresses", add_addresses).await?;
     let endpoint = connection.endpoint()?;
     if endpoint.swarm_context().is_some_and(|selected| selected.name == name) {
         // This is a new login, as the user's next command will be.
@@ -169,8 +170,8 @@ impl<'a> Run<'a> {
     }
 
     async fn read_swarm(&mut self, manager: Client) -> Result<(), Error> {
-        let swarm: Swarm = manager.get("/swarm", "inspect the swarm").fetch().await?;
-        self.existing = Some(Existing { cluster: swarm.cluster, nodes: list_nodes(&manager).await? });
+        self.existing =
+            Some(Existing { cluster: fetch_swarm(&manager).await?.cluster, nodes: list_nodes(&manager).await? });
         self.manager = Some(manager);
         Ok(())
     }
@@ -203,7 +204,7 @@ impl<'a> Run<'a> {
         self.probe().await;
         self.plan = plan::plan(&self.request, self.existing.as_ref(), &facts(&self.hosts));
         if !self.hosts.is_empty() {
-            print(&(self.describe() + more))?;
+            print(&(self.plan.describe(&self.request, &facts(&self.hosts)) + more))?;
         }
         self.report()
     }
@@ -236,60 +237,9 @@ impl<'a> Run<'a> {
         Error::all(std::mem::take(&mut self.problems))
     }
 
-    fn describe(&self) -> String {
-        let mut rows = vec![["DESTINATION", "NAME", "ADDRESS", "ROLE", "CHANGES"].map(str::to_owned).to_vec()];
-        for (index, (Host { facts, .. }, step)) in self.hosts.iter().zip(&self.plan.steps).enumerate() {
-            let mut changes = Vec::new();
-            if let Some(trial) = &facts.trial {
-                changes.extend(
-                    (self.request.open_firewall && facts.firewall.is_some()).then(|| "open firewall".to_owned()),
-                );
-                changes.extend((!trial.is_current).then(|| format!("install {}", trial.package)));
-                changes
-                    .push(if index == 0 && self.existing.is_none() { "create the swarm" } else { "join" }.to_owned());
-            }
-            if let Some(node) = &step.node {
-                changes.extend((!node.spec.labels.contains_key(SSH)).then(|| "record the destination".to_owned()));
-                changes.extend((node.spec.role != step.role).then(|| "promote".to_owned()));
-            }
-            changes.extend(facts.user_without_access.iter().map(|user| format!("add {user} to group docker")));
-            let is_refused = facts.trial.is_none() && step.node.is_none();
-            rows.push(vec![
-                facts.destination.clone(),
-                facts.name.clone(),
-                step.address.map(|address| address.to_string()).unwrap_or_default(),
-                if step.role == NodeRole::Manager { "manager" } else { "worker" }.to_owned(),
-                if changes.is_empty() || is_refused { "none".to_owned() } else { changes.join(", ") },
-            ]);
-        }
-        let mut text = aligned(&rows);
-        if self.existing.is_none() {
-            let logs = if self.plan.limits_logs { "three files of 10 MiB" } else { "as daemon.json says" };
-            text += &format!("Tasks wait for their volumes, and their logs are limited: {logs}.\n");
-            text += &format!("Overlay networks use {}", self.plan.openings.pool);
-            text += if self.plan.openings.is_encrypted {
-                ", and are encrypted because the addresses are public.\n"
-            } else {
-                ".\n"
-            };
-        } else if self.opens_firewalls() {
-            text += "The firewalls of the other nodes will admit the new ones.\n";
-        }
-        text + &self
-            .request
-            .floating
-            .iter()
-            .map(|address| format!("{address} is a floating address.\n"))
-            .collect::<String>()
-    }
-
-    fn opens_firewalls(&self) -> bool {
-        self.request.open_firewall && self.plan.steps.iter().any(|step| step.node.is_none())
-    }
-
     /// Carries out the plan, and returns a manager's client.
     async fn apply(&mut self, locate: &LocateFlags) -> Result<Client, Error> {
-        if self.opens_firewalls() {
+        if self.plan.opens_firewalls(&self.request) {
             self.open_firewalls(locate).await?;
         }
         Error::all(errors(join_all(self.hosts.iter_mut().map(install)).await))?;
@@ -297,7 +247,7 @@ impl<'a> Run<'a> {
             Some(manager) => manager,
             None => self.init().await?,
         };
-        let swarm: Swarm = manager.get("/swarm", "read the join token").fetch().await?;
+        let swarm = fetch_swarm(&manager).await?;
         let statuses = list_nodes(&manager).await?.into_iter().filter_map(|node| node.manager_status);
         let reachable = statuses.filter(|status| status.reachability == Reachability::Reachable);
         let remote_addrs = reachable.map(|status| status.addr).collect();
@@ -434,9 +384,13 @@ async fn join(host: &Host, step: &Step, request: &JoinRequest) -> Result<String,
     })
 }
 
-/// Adds those of the addresses that the swarm lacks. Returns the swarm's ID.
-async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Result<String, Error> {
-    let Swarm { mut cluster, .. } = manager.get("/swarm", "inspect the swarm").fetch().await?;
+async fn fetch_swarm(manager: &Client) -> Result<Swarm, Error> {
+    manager.get("/swarm", "inspect the swarm").fetch().await
+}
+
+/// Adds those of the addresses that the swarm lacks.
+async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Result<(), Error> {
+    let mut cluster = fetch_swarm(manager).await?.cluster;
     let stored = cluster.spec.labels.get(FLOATING_ADDRESSES).map_or("", String::as_str);
     let mut all: Vec<IpAddr> = stored.split(',').filter_map(|address| address.trim().parse().ok()).collect();
     let count = all.len();
@@ -451,5 +405,5 @@ async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Resul
         let call = manager.post("/swarm/update", "add the floating addresses");
         call.query("version", cluster.version.index.to_string()).json(&cluster.spec).done().await?;
     }
-    Ok(cluster.id)
+    Ok(())
 }

@@ -17,6 +17,7 @@ use super::firewall::{DATA_PORT, Firewall, Openings, Port};
 use super::package::version_numbers;
 use super::survey::{Facts, Trial};
 use crate::limits::CLOCK_SKEW_WARNED_SECONDS;
+use crate::output::table::aligned;
 
 /// What the user has asked for.
 #[derive(Debug, Default)]
@@ -111,6 +112,51 @@ impl Plan {
     pub(super) fn sources(&self, own: Option<IpAddr>) -> Vec<IpAddr> {
         let all = self.steps.iter().filter_map(|step| step.address).chain(self.peers.iter().copied());
         all.filter(|address| Some(*address) != own).collect::<SortedSet<_>>().into_iter().collect()
+    }
+
+    pub(super) fn opens_firewalls(&self, request: &Request) -> bool {
+        request.open_firewall && self.steps.iter().any(|step| step.node.is_none())
+    }
+
+    pub(super) fn describe(&self, request: &Request, hosts: &[&Facts]) -> String {
+        let is_new_swarm = self.peers.is_empty();
+        let mut rows = vec![["DESTINATION", "NAME", "ADDRESS", "ROLE", "CHANGES"].map(str::to_owned).to_vec()];
+        for (host, step) in hosts.iter().zip(&self.steps) {
+            let mut changes = Vec::new();
+            if self.opens_firewalls(request) && host.firewall.is_some() {
+                changes.push("open the firewall".to_owned());
+            }
+            if let Some(trial) = &host.trial {
+                changes.extend((!trial.is_current).then(|| format!("install {}", trial.package)));
+                changes.push(if is_new_swarm && rows.len() == 1 { "init" } else { "join" }.to_owned());
+            }
+            if let Some(node) = &step.node {
+                changes.extend((!node.spec.labels.contains_key(SSH)).then(|| format!("set the label {SSH}")));
+                changes.extend((node.spec.role != step.role).then(|| "promote".to_owned()));
+            }
+            changes.extend(host.user_without_access.iter().map(|user| format!("add {user} to the group docker")));
+            let is_refused = host.trial.is_none() && step.node.is_none();
+            let changes = if changes.is_empty() || is_refused { "none".to_owned() } else { changes.join(", ") };
+            let address = step.address.map(|address| address.to_string()).unwrap_or_default();
+            let role = if step.role == NodeRole::Manager { "manager" } else { "worker" };
+            rows.push(vec![host.destination.clone(), host.name.clone(), address, role.to_owned(), changes]);
+        }
+        let mut text = aligned(&rows);
+        if is_new_swarm {
+            text += &format!("Overlay networks use {}. Tasks wait for their volumes.\n", self.openings.pool);
+            if self.limits_logs {
+                text += "A task's log is limited to three files of 10 MB.\n";
+            }
+            if self.openings.is_encrypted {
+                text += "Networks are encrypted, because the addresses are public.\n";
+            }
+        } else if self.opens_firewalls(request) {
+            text += "The firewalls of the other nodes will admit the new ones.\n";
+        }
+        for address in &request.floating {
+            text += &format!("{address} is a floating address.\n");
+        }
+        text
     }
 
     fn report(&mut self, is_error: bool, host: &str, message: String, fix: &str) {
@@ -215,8 +261,8 @@ impl Plan {
 
     fn choose_settings(&mut self, hosts: &[&Facts]) {
         self.openings.is_encrypted = self.steps.iter().filter_map(|step| step.address).any(is_public);
-        let checks = || hosts.iter().filter_map(|host| host.trial.as_ref()).flat_map(|trial| &trial.checks);
-        self.limits_logs = checks().any(|check| check.name == "logs" && check.status != DoctorStatus::Ok);
+        let has_limit = |check: &DoctorCheck| check.name == "logs" && check.status == DoctorStatus::Ok;
+        self.limits_logs = !hosts.iter().flat_map(|host| &host.trial).all(|trial| trial.checks.iter().any(has_limit));
         let mut routes: Vec<Subnet> = hosts.iter().flat_map(|host| host.routes.iter().copied()).collect();
         routes.extend(hosts.iter().flat_map(|it| &it.addresses).filter_map(|it| Subnet::parse(&it.to_string())));
         let pool = addresses::free_pool(&routes);

@@ -3,9 +3,9 @@
 //! Each step is skipped if it is done, so a second run continues the first.
 
 use clap::Args;
-use serde::Deserialize;
 use shoal_api::types::{
-    ContainerSummary, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Volume, VolumeRecord,
+    ContainerSummary, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Volume,
+    VolumeListResponse, VolumeRecord,
 };
 
 use super::locate::LocateFlags;
@@ -185,11 +185,6 @@ fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<
 
 /// Names the containers and volumes on the host of which the managers know nothing.
 async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeRecord]) -> Result<Vec<Error>, Error> {
-    #[derive(Deserialize)]
-    struct Volumes {
-        #[serde(rename = "Volumes")]
-        volumes: Option<Vec<Volume>>,
-    }
     let host = &node.description.hostname;
     let mut problems = Vec::new();
     let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
@@ -198,8 +193,8 @@ async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeReco
         let hint = format!("move it with `shoal container move {name} NODE`, or remove it");
         problems.push(Error::usage(format!("{host} has the standalone container {name}"), hint));
     }
-    let listed: Volumes = daemon.get("/volumes", ACTION).fetch().await?;
-    for Volume { name, driver, labels, options, .. } in listed.volumes.unwrap_or_default() {
+    let listed: VolumeListResponse = daemon.get("/volumes", ACTION).fetch().await?;
+    for Volume { name, driver, labels, options, .. } in listed.volumes {
         let is_on_disk = driver == "local" && options.unwrap_or_default().is_empty();
         let is_recorded = records.iter().any(|record| record.node_id == node.id && record.name == name);
         if is_on_disk && !is_recorded && !labels.contains_key("com.docker.volume.anonymous") {

@@ -90,6 +90,7 @@ fn a_private_network_is_used_only_if_it_connects_the_hosts() {
     let plan = create(&hosts);
     assert_eq!(chosen(&plan), ["10.0.0.1", "10.0.0.2"]);
     assert_eq!((plan.openings.is_encrypted, plan.openings.pool.as_str()), (false, "10.128.0.0/9"));
+    assert!(plan.limits_logs);
 
     let all = Port::between_nodes(DATA_PORT, false);
     block(&mut hosts[0], "b", "10.0.0.2", &all);
