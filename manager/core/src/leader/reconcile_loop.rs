@@ -122,6 +122,7 @@ impl LeaderState {
                     self.pending_state.tables(),
                     &self.fault_reports,
                     &self.clock_offsets,
+                    &self.floating.leaving,
                     self.now,
                 );
                 self.perform(raft_node, plan)?;

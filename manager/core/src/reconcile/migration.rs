@@ -164,7 +164,7 @@ pub(crate) fn is_paused(service: &Service) -> bool {
 }
 
 /// Describes the progress of a drain or of the preparation for a reboot, or returns `None` if there is neither.
-pub(super) fn drain_status(tables: &Tables, node: &Node) -> Option<String> {
+pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) -> Option<String> {
     if node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
         return None;
     }
@@ -175,6 +175,7 @@ pub(super) fn drain_status(tables: &Tables, node: &Node) -> Option<String> {
         finished = READY_TO_REBOOT;
     }
     let count = match remaining.len() {
+        0 if is_handing_over => "draining: handing over a floating address".to_owned(),
         0 => return Some(finished.to_owned()),
         1 => "draining: 1 task left".to_owned(),
         count => format!("draining: {count} tasks left"),

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Cidr, HostRoute, Network, NodeState, Timestamp};
+use shoal_collections::SortedSet;
+use shoal_proto::model::{Cidr, HostRoute, Network, NodeId, NodeState, Timestamp};
 
 use super::clock_skew::ClockOffsets;
 use super::migration;
@@ -13,9 +14,15 @@ use crate::plan::{Plan, Step};
 use crate::predicates::is_in_maintenance;
 use crate::store::Tables;
 
-/// Updates the status messages of all ready nodes.
+/// Updates the status messages of all ready nodes. Those in `handing_over` are not yet rid of their floating addresses.
 #[must_use]
-pub fn decide(tables: &Tables, reports: &FaultReports, clocks: &ClockOffsets, now: Timestamp) -> Plan {
+pub fn decide(
+    tables: &Tables,
+    reports: &FaultReports,
+    clocks: &ClockOffsets,
+    handing_over: &SortedSet<NodeId>,
+    now: Timestamp,
+) -> Plan {
     let mut plan = Plan::default();
     let (mut faults, mut clocks) = (reports.status_messages(tables, now), clocks.status_messages(tables));
     let subnets: Vec<(&Arc<Network>, Cidr)> =
@@ -24,7 +31,7 @@ pub fn decide(tables: &Tables, reports: &FaultReports, clocks: &ClockOffsets, no
         let routes = shadowed_route(&subnets, &node.description.routes);
         let maintenance = is_in_maintenance(node).then(|| format!("in maintenance; {}", end_maintenance(node)));
         let parts = [
-            migration::drain_status(tables, node),
+            migration::drain_status(tables, node, handing_over.contains(&node.id)),
             maintenance,
             faults.remove(&node.id),
             clocks.remove(&node.id),
@@ -54,7 +61,7 @@ mod tests {
     use super::*;
     use crate::store::PendingState;
     use crate::store::new_node;
-    use shoal_proto::model::{Availability, Id, NodeId, PathFaults, Role};
+    use shoal_proto::model::{Availability, Id, PathFaults, Role};
 
     #[test]
     fn message_combines_all_faults_and_clears_with_them() {
@@ -70,7 +77,7 @@ mod tests {
         reports.set(node, faults, Timestamp(1));
         clocks.set(node, 9_000);
         let decided = |pending_state: &PendingState, reports: &FaultReports, clocks: &ClockOffsets| {
-            let plan = decide(pending_state.tables(), reports, clocks, Timestamp(1));
+            let plan = decide(pending_state.tables(), reports, clocks, &SortedSet::new(), Timestamp(1));
             plan.steps.into_iter().map(|step| step.to_string()).collect::<Vec<_>>()
         };
         let both = decided(&pending_state, &reports, &clocks).pop().unwrap();

@@ -470,7 +470,9 @@ impl Fixture {
             "task-addresses" => allocator::decide_tasks(tables, &mut AllocatorCursor::default()),
             "placement" => scheduler::decide(tables, &self.leader.cache, self.now),
             "rebalance" => scheduler::rebalance(tables, &self.leader.cache, self.now),
-            "node-status" => node_status::decide(tables, &FaultReports::default(), &ClockOffsets::default(), self.now),
+            "node-status" => {
+                node_status::decide(tables, &FaultReports::default(), &ClockOffsets::default(), &[].into(), self.now)
+            }
             other => return Err(format!("unknown reconciler {other}")),
         })
     }
