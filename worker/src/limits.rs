@@ -37,6 +37,9 @@ pub(crate) const ASSIGNMENT_BYTES_MAX: usize = 64 << 20;
 /// Timeout to connect, register and receive the welcome. It equals the leader's heartbeat timeout. A healthy leader
 /// responds in milliseconds, or in a second on a loaded host.
 pub(crate) const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a leader whose host answers no probes may take to answer a heartbeat. The next leader has been elected by
+/// then, and needs this node's report to move the floating addresses of the lost one.
+pub(crate) const SILENT_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Initial reconnect delay, about the time that a new leader needs.
 pub(crate) const RECONNECT_FIRST: Duration = Duration::from_millis(100);
 /// Maximum reconnect delay. A recovered manager is noticed this quickly, and a thousand workers do not flood it.

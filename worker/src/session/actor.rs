@@ -93,7 +93,9 @@ impl Session {
                     no_session = NoSessionTimer::begin(Instant::now());
                     // After a heartbeat timeout the manager may be unreachable, so try another first. Otherwise it
                     // knows the leader.
-                    if !matches!(end, SessionEnd::Timeout) {
+                    if matches!(end, SessionEnd::Timeout) {
+                        self.manager_picker.continue_after(&address);
+                    } else {
                         self.manager_picker.retry_last();
                     }
                     end

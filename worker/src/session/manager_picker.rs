@@ -44,6 +44,13 @@ impl ManagerPicker {
         candidate
     }
 
+    /// Makes this manager the last one to try. It may head the list, which was replaced during its session.
+    pub(super) fn continue_after(&mut self, address: &str) {
+        if let Some(index) = self.managers.iter().position(|manager| manager == address) {
+            self.position = index + 1;
+        }
+    }
+
     /// Makes the last manager the next one to try. Called after a session with it ends.
     pub(super) fn retry_last(&mut self) {
         self.position = self.position.wrapping_sub(1);
@@ -66,6 +73,9 @@ mod tests {
         assert!(picker.replace(list(&["d:1", "a:1"])));
         assert!(!picker.replace(Vec::new()));
         assert_eq!(picker.next().as_deref(), Some("d:1"));
+        assert!(picker.replace(list(&["e:1", "a:1"])));
+        picker.continue_after("e:1");
+        assert_eq!(picker.next().as_deref(), Some("a:1"));
         assert_eq!(ManagerPicker::new(Vec::new()).next(), None);
     }
 }

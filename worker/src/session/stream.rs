@@ -15,7 +15,7 @@ use shoal_proto::grpc::{
     MoveStatuses, PathFaults, Pressure, Register, TaskStatuses, Verified, VolumesReleased, WorkerFrame,
 };
 use shoal_proto::model::{
-    self, AssignmentDiff, HealthReport, HostRoute, LoadReport, NodeDescription, ReleasedVolumes, Role, TaskId,
+    self, AssignmentDiff, HealthReport, HostRoute, LoadReport, NodeDescription, NodeId, ReleasedVolumes, Role, TaskId,
     TunnelKey, VolumeReport,
 };
 use shoal_spawn::spawn_blocking;
@@ -33,7 +33,8 @@ use super::outgoing::PendingReports;
 use super::pressure::PressureGauge;
 use crate::csi::NodePlugins;
 use crate::limits::{
-    ASSIGNMENT_BYTES_MAX, FRAME_QUEUE_CAPACITY, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED, REGISTER_TIMEOUT,
+    ASSIGNMENT_BYTES_MAX, FRAME_QUEUE_CAPACITY, HEARTBEAT_DEFAULT, HEARTBEAT_RANGE, HEARTBEATS_MISSED,
+    REGISTER_TIMEOUT, SILENT_LEADER_TIMEOUT,
 };
 use crate::{Authority, WorkerEvent};
 
@@ -92,6 +93,10 @@ pub(super) struct Stream {
     frames: mpsc::Sender<WorkerFrame>,
     inbound: Streaming<ManagerFrame>,
     pub(super) leader_version: FormatVersion,
+    /// `None` if the leader is too old to say.
+    leader: Option<NodeId>,
+    /// When the session ends without another frame, because the leader's host has stopped answering probes.
+    reply_due: Option<Instant>,
     period: Duration,
     /// For each heartbeat in flight, the last report and announcement that were sent. Its reply acknowledges both.
     heartbeats: VecDeque<(Option<u64>, u64)>,
@@ -156,6 +161,8 @@ impl Stream {
             frames,
             inbound: response.into_inner(),
             leader_version: FormatVersion::V1,
+            leader: None,
+            reply_due: None,
             period: HEARTBEAT_DEFAULT,
             heartbeats: VecDeque::new(),
             last_report: None,
@@ -177,6 +184,7 @@ impl Stream {
             FromManager::Welcome(welcome) => {
                 parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
                 stream.leader_version = FormatVersion(welcome.format_version).max(FormatVersion::V1);
+                stream.leader = welcome.leader_id.parse().ok();
                 stream.set_period(welcome.heartbeat_ms);
             }
             _ => return Err(SessionEnd::Protocol("the first frame is not a welcome")),
@@ -202,10 +210,11 @@ impl Stream {
         health.mark_changed();
         let mut open_requests = parts.open_requests.clone();
         loop {
-            let deadline = last_received + self.period * HEARTBEATS_MISSED;
+            let deadline = self.reply_due.unwrap_or(last_received + self.period * HEARTBEATS_MISSED);
             let outcome = tokio::select! {
                 frame = self.next() => {
                     last_received = Instant::now();
+                    self.reply_due = None;
                     match frame {
                         Ok(frame) => {
                             let handled = self.handle_frame(frame, parts, manager_picker).await;
@@ -392,6 +401,10 @@ impl Stream {
                 tunnel_filtered: faults.tunnel_filtered,
             };
             send(&self.frames, ToManager::PathFaults(faults)).await?;
+        }
+        if pending.path_faults.as_ref().zip(self.leader).is_some_and(|(it, leader)| it.unreachable.contains(&leader)) {
+            self.reply_due.get_or_insert(Instant::now() + SILENT_LEADER_TIMEOUT);
+            self.send_heartbeat(0).await?;
         }
         if let Some(verification) = &pending.verified {
             let verification = codec::encode(verification)?.into();
