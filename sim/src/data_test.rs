@@ -4,6 +4,7 @@
 mod alerts;
 mod autoscaling;
 mod canaries;
+mod floating;
 mod generated;
 mod group_backups;
 mod group_moves;

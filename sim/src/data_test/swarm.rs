@@ -53,6 +53,7 @@ pub(super) struct Observer {
     pub(super) notifier_responses: Vec<(u64, bool)>,
     /// The managers whose store has changed in a way that wakes their notifier.
     pub(super) alert_changes: SortedSet<HostId>,
+    pub(super) floating: super::floating::Events,
 }
 
 impl Scenario for Observer {
@@ -71,6 +72,7 @@ impl Scenario for Observer {
     }
 
     fn on_plane_output(&mut self, host: HostId, _: u64, output: &Output) {
+        self.floating.on_output(host, output);
         let matters = |change: &Change| {
             matches!(
                 change,
@@ -90,7 +92,8 @@ impl Scenario for Observer {
         }
     }
 
-    fn on_agent_actions(&mut self, _: &WorkerCore, actions: &[Action]) {
+    fn on_agent_actions(&mut self, core: &WorkerCore, actions: &[Action]) {
+        self.floating.on_actions(core.config().node, actions);
         for action in actions {
             if let Action::CreateContainer { task, .. } = action {
                 self.commands.insert(task.id, format!("{} {}", task.service_name, task.spec.container.args.join(" ")));

@@ -8,6 +8,7 @@ mod control;
 mod control_characters;
 mod cycles;
 mod dry_run;
+mod floating;
 mod host;
 mod host_access;
 mod images;
