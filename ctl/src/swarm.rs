@@ -5,6 +5,7 @@ mod backup;
 mod backup_flags;
 mod ca;
 mod command;
+mod floating;
 mod init_join;
 mod recover;
 mod route_flags;

@@ -78,7 +78,7 @@ pub use protection::protection;
 pub use ps::{PsContext, process_list};
 pub use release::{api_home, api_revision, one_off, release_policy};
 pub(crate) use release::{changed_fields, changed_service_fields};
-pub(crate) use route::{access_log_entry, add_traffic, judge_traffic, node_traffic, route_list};
+pub(crate) use route::{access_log_entry, add_traffic, floating_status, judge_traffic, node_traffic, route_list};
 pub use secret::{config, config_spec, secret, secret_spec};
 pub use service::{Defaults, add_mesh_address, keep_bindings, service, service_spec, service_spec_lenient};
 pub use simulation::{simulation, simulation_config};

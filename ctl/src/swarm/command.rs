@@ -7,6 +7,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
 use super::ca::{CaArgs, ca};
+use super::floating::{AddressesArgs, addresses};
 use super::init_join::{InitArgs, JoinArgs, init, join};
 use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
@@ -19,6 +20,8 @@ use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SwarmCommand {
+    /// List the floating addresses with their holders, the serving nodes, and the state of the command
+    Addresses(AddressesArgs),
     /// Back up the swarm's state to a file
     Backup(BackupArgs),
     /// Display and rotate the root CA
@@ -67,6 +70,7 @@ pub(crate) struct UnlockKeyArgs {
 impl SwarmCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
+            Self::Addresses(args) => addresses(args, client).await?,
             Self::Backup(args) => backup(args, client).await?,
             Self::Ca(args) => ca(args, client).await?,
             Self::Create(_) => unreachable!("it runs before any daemon is selected"),

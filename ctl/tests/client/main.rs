@@ -13,6 +13,7 @@ mod dry_run;
 mod escapes;
 mod exec;
 mod fake;
+mod floating;
 mod host_commands;
 mod login;
 mod moves;

@@ -8,10 +8,11 @@ use shoal_collections::SortedMap;
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Actor, ActorKind, AlertChannel, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume,
-    ErrorCode, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView, Network, NetworkId, NodeView,
-    ProblemView, ProtectionView, RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
-    ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter,
-    Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
+    ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView, Network,
+    NetworkId, NodeView, ProblemView, ProtectionView, RevisionView, SecretOrConfig, SecretOrConfigId,
+    SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task, TaskEndpoint,
+    TaskExplanation, TaskFilter, Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec,
+    WhatIf,
 };
 use shoal_syntax::access::Right;
 
@@ -234,6 +235,10 @@ impl ControlClient {
     pub(super) async fn forget_volume(&self, name: &str, node: &str) -> Result<Vec<String>, ApiError> {
         let request = ControlRequest::ForgetVolume { name: name.to_owned(), node: node.to_owned() };
         call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
+    }
+
+    pub(super) async fn floating(&self) -> Result<FloatingStatus, ApiError> {
+        call!(self, ControlRequest::GetFloating, ControlReply::Floating(status) => *status)
     }
 
     pub(super) async fn homes(&self, stack: &str) -> Result<Vec<HomeView>, ApiError> {

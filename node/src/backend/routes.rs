@@ -1,6 +1,8 @@
 //! API backend for HTTP routes. It reads this manager's copy of the store, so it works without a quorum.
 
-use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
+use shoal_api::types::{
+    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry,
+};
 use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
 use shoal_async_trait::async_trait;
 use shoal_collections::SortedSet;
@@ -37,6 +39,10 @@ impl RouteBackend for Routes {
             convert::judge_traffic(&mut list);
         }
         Ok(list)
+    }
+
+    async fn floating_status(&self) -> Result<FloatingStatus, ApiError> {
+        Ok(convert::floating_status(self.nodes.swarm.control()?.floating().await?))
     }
 
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {

@@ -1,11 +1,14 @@
-//! Describes HTTP routes, their certificates and their traffic in the API's types.
+//! Describes HTTP routes, their certificates, their traffic and the floating addresses in the API's types.
 
 use shoal_api::types::{self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RouteTask, RouteTraffic};
 use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::now;
 use shoal_manager::routes::{Leaf, certificate_status, settings};
 use shoal_manager::{Tables, route_backends};
-use shoal_proto::model::{Route, SecretOrConfig, SecretOrConfigId, Side, Timestamp, normalize_path};
+use shoal_proto::model::{
+    FloatingAddressView, FloatingNode, FloatingStatus, Route, SecretOrConfig, SecretOrConfigId, Side, Timestamp,
+    normalize_path,
+};
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::{LogEntry, Reply};
 use shoal_syntax::access::{Right, Rights};
@@ -15,6 +18,25 @@ use super::validation::timestamp;
 
 /// Fewer recent errors do not make a route a problem.
 const ROUTE_ERRORS_MIN: u64 = 3;
+
+pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
+    let node =
+        |it: FloatingNode| types::FloatingNode { id: it.id.to_string(), name: it.name, addr: it.address.to_string() };
+    let address = |view: FloatingAddressView| types::FloatingAddress {
+        address: view.address.to_string(),
+        holder: view.holder.map(node),
+        previous: view.previous.map(node),
+        fault: view.fault.unwrap_or_default(),
+    };
+    types::FloatingStatus {
+        addresses: status.addresses.into_iter().map(address).collect(),
+        serving: status.serving.into_iter().map(node).collect(),
+        command: status
+            .command
+            .map(|it| types::FloatingCommand { current: it.is_current, error: it.error.unwrap_or_default() }),
+        paused: status.is_paused,
+    }
+}
 
 /// With a host, it lists only the route that would get a request for that host and path.
 pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &str) -> RouteList {

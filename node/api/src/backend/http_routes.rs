@@ -3,13 +3,17 @@
 use shoal_async_trait::async_trait;
 
 use crate::ApiError;
-use crate::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
+use crate::types::{
+    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry,
+};
 
 /// Reports the routes, and the traffic and the logs of the nodes' proxies.
 #[async_trait]
 pub trait RouteBackend: Send + Sync {
     /// With a host, it lists only the route that would get a request for that host and path.
     async fn routes(&self, host: &str, path: &str, asks_nodes: bool) -> Result<RouteList, ApiError>;
+
+    async fn floating_status(&self) -> Result<FloatingStatus, ApiError>;
 
     /// Creates the CA if the swarm has none yet.
     async fn route_ca(&self) -> Result<RouteCa, ApiError>;

@@ -128,6 +128,7 @@ endpoints! {
     POST   "/shoal/routes/ca" View Stacks => http_routes::ca, Quiet;
     POST   "/shoal/routes/retry" Operate Stacks => http_routes::retry;
     POST   "/shoal/routes/logs" Logs Stacks => http_routes::logs, Quiet;
+    GET    "/shoal/swarm/addresses" View Stacks => http_routes::floating;
     GET    "/shoal/node/traffic" Administer Node => http_routes::node_traffic;
     GET    "/shoal/node/access-log" Administer Node => http_routes::node_log;
 

@@ -14,6 +14,10 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     )
 }
 
+pub(super) async fn floating(app: &App, _: &Call) -> HandlerResult {
+    response::json(&app.backend.http_routes.floating_status().await?)
+}
+
 pub(super) async fn ca(app: &App, _: &Call) -> HandlerResult {
     response::json(&app.backend.http_routes.route_ca().await?)
 }

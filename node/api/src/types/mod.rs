@@ -23,6 +23,7 @@ mod exec;
 mod explanation;
 mod files;
 mod filters;
+mod floating;
 mod image;
 mod info;
 mod json;
@@ -82,6 +83,7 @@ pub use exec::{ExecCreateRequest, ExecInspect, ExecProcessConfig, ExecStartReque
 pub use explanation::{NodeFilterResult, ServiceExplanation, TaskExplanation};
 pub use files::{FilesystemChange, PathStat};
 pub use filters::{FilterError, Filters};
+pub use floating::{FloatingAddress, FloatingCommand, FloatingNode, FloatingStatus};
 pub use image::{
     Descriptor, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageMetadata,
     ImageSummary, OciPlatform, ProjectFiles, RootFs, SearchResult,

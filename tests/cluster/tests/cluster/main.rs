@@ -41,6 +41,7 @@ mod endurance;
 mod events;
 mod everyday_commands;
 mod external_ca;
+mod floating;
 mod formats;
 mod full_disk;
 mod generic_resources;

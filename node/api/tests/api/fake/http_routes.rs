@@ -1,6 +1,8 @@
 //! A swarm without HTTP routes.
 
-use shoal_api::types::{AccessLog, AccessLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry};
+use shoal_api::types::{
+    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry,
+};
 use shoal_api::{ApiError, RouteBackend};
 use shoal_async_trait::async_trait;
 
@@ -10,6 +12,10 @@ use super::Fake;
 impl RouteBackend for Fake {
     async fn routes(&self, _: &str, _: &str, _: bool) -> Result<RouteList, ApiError> {
         Ok(RouteList::default())
+    }
+
+    async fn floating_status(&self) -> Result<FloatingStatus, ApiError> {
+        Ok(FloatingStatus::default())
     }
 
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {

@@ -1,0 +1,54 @@
+//! Tests of `swarm addresses`, and of the flags for floating addresses.
+
+use serde_json::json;
+
+use crate::fake::{FakeDaemon, error_response, ok};
+use crate::moves::run;
+
+fn daemon(is_current: bool) -> FakeDaemon {
+    FakeDaemon::start(move |request| match request.path() {
+        "/shoal/swarm/addresses" if !is_current => error_response(404, "page not found"),
+        "/shoal/swarm/addresses" => ok(json!({
+            "Addresses": [
+                {"Address": "192.0.2.9", "Holder": {"Name": "host2"}, "Previous": {"Name": "host1"}},
+                {"Address": "fd00::9", "Fault": "no node holds it"}
+            ],
+            "Serving": [{"Name": "host2", "Addr": "192.0.2.2"}],
+            "Command": {"Error": "ended with exit status: 1"}
+        })),
+        _ => ok(json!({"Spec": {"Labels": {"shoal.floating.addresses": "192.0.2.9, fd00:0::9"}}})),
+    })
+}
+
+#[test]
+fn the_addresses_are_listed_with_the_serving_nodes_and_the_command() {
+    let fake = daemon(true);
+    let output = run(&fake, "swarm addresses").1;
+    assert_eq!(
+        output.split_whitespace().collect::<Vec<_>>().join(" "),
+        "ADDRESS HOLDER STATE 192.0.2.9 host2 taking over from host1 fd00::9 no node holds it \
+         Serving: host2 (192.0.2.2) Command: retrying; its last run ended with exit status: 1"
+    );
+    assert_eq!(run(&fake, "swarm addresses --format {{.Command.Current}}").1, "false\n");
+}
+
+#[test]
+fn the_flags_edit_the_list_of_addresses() {
+    for (flags, expected) in [
+        ("--floating-address-add fd00::9,192.0.2.8", json!("192.0.2.9,fd00:0::9,192.0.2.8")),
+        ("--floating-address-rm fd00::9", json!("192.0.2.9")),
+        ("--floating-address-rm fd00::9 --floating-address-rm 192.0.2.9", json!(null)),
+    ] {
+        let fake = daemon(true);
+        assert_eq!(run(&fake, &format!("swarm update {flags}")).0, Some(0));
+        assert_eq!(fake.take().pop().unwrap().json()["Labels"]["shoal.floating.addresses"], expected);
+    }
+}
+
+#[test]
+fn an_older_daemon_is_sent_no_label_that_it_would_ignore() {
+    let fake = daemon(false);
+    let (code, _, error) = run(&fake, "swarm update --floating-command true");
+    assert!(code == Some(1) && error.contains("an older shoald"), "{error}");
+    assert!(fake.take().iter().all(|request| request.method != "POST"));
+}

@@ -1,0 +1,42 @@
+//! The response to `GET /shoal/swarm/addresses`.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FloatingStatus {
+    pub addresses: Vec<FloatingAddress>,
+    pub serving: Vec<FloatingNode>,
+    /// `None` if the swarm has no command.
+    pub command: Option<FloatingCommand>,
+    pub paused: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FloatingAddress {
+    pub address: String,
+    pub holder: Option<FloatingNode>,
+    /// The node that is handing the address over.
+    pub previous: Option<FloatingNode>,
+    /// Why the address does not answer.
+    pub fault: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FloatingNode {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    pub addr: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FloatingCommand {
+    /// It has succeeded with the current holders and serving nodes.
+    pub current: bool,
+    /// How the last run ended, if it failed.
+    pub error: String,
+}
