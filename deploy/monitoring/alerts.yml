@@ -122,6 +122,18 @@ groups:
           summary: Messages to channel {{ $labels.name }} are not delivered.
           description: *status
 
+      - alert: ShoalFloatingAddressDown
+        expr: shoal:problem{rule="floating_address_down"}
+        annotations:
+          summary: A floating address is not served.
+          description: *status
+
+      - alert: ShoalFloatingCommandFailing
+        expr: shoal:problem{rule="floating_command_failing"}
+        annotations:
+          summary: The swarm's floating command fails.
+          description: *status
+
       - alert: ShoalNoRunningTask
         expr: shoal:problem{rule="no_running_task"}
         annotations:

@@ -45,6 +45,8 @@ tests:
       - {series: 'shoal_problem{rule="quorum_at_risk", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="root_certificate_expiring", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="mixed_versions", name="swarm"}', values: '1'}
+      - {series: 'shoal_problem{rule="floating_address_down", name="swarm"}', values: '1'}
+      - {series: 'shoal_problem{rule="floating_command_failing", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="channel_failing", name="ops"}', values: '1'}
       - {series: 'shoal_problem{rule="no_running_task", name="web", service="web"}', values: '1'}
       - {series: 'shoal_problem{rule="crash_loop", name="web", service="web"}', values: '1'}
@@ -95,6 +97,14 @@ tests:
         exp_alerts:
           - exp_labels: {rule: mixed_versions, name: swarm}
             exp_annotations: {summary: "The nodes run different versions of Shoal.", description: *status}
+      - alertname: ShoalFloatingAddressDown
+        exp_alerts:
+          - exp_labels: {rule: floating_address_down, name: swarm}
+            exp_annotations: {summary: "A floating address is not served.", description: *status}
+      - alertname: ShoalFloatingCommandFailing
+        exp_alerts:
+          - exp_labels: {rule: floating_command_failing, name: swarm}
+            exp_annotations: {summary: "The swarm's floating command fails.", description: *status}
       - alertname: ShoalChannelFailing
         exp_alerts:
           - exp_labels: {rule: channel_failing, name: ops}

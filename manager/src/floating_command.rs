@@ -117,6 +117,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_examples_call_their_providers_programs() {
+        // Functions stand in for the programs.
+        let facts = r#"SHOAL_HOLDERS='192.0.2.9 host1 id 10.0.0.1' SHOAL_SERVING_ADDRESSES='10.0.0.1 fd00::2'
+            TOKEN_FILE=/dev/null; set -- ns shop.example key
+            hcloud() { if [ "$2" = list ]; then printf '6 192.0.2.90\n7 192.0.2.9\n'; else echo "$@"; fi; }
+            nsupdate() { grep add; }"#;
+        for (example, expected) in [
+            ("hetzner", "floating-ip assign 7 host1\n"),
+            ("nsupdate", "update add shop.example 30 A 10.0.0.1\nupdate add shop.example 30 AAAA fd00::2\n"),
+        ] {
+            let text = format!("{facts}\n. '{}/../deploy/examples/floating/{example}.sh'", env!("CARGO_MANIFEST_DIR"));
+            let mut output = Vec::new();
+            assert!(execute(&command(&text), &mut output).await.unwrap().success());
+            assert_eq!(String::from_utf8_lossy(&output), expected);
+        }
+    }
+
+    #[tokio::test]
     async fn losing_the_leadership_kills_the_commands_children() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("pipe");

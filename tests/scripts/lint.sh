@@ -23,6 +23,7 @@ shellcheck deploy/sandbox.sh tests/{release,release-files,run,upgrade}.sh \
     tests/scripts/v2-host/{engine,metrics,oci}.sh tests/conformance/*.sh tests/conformance/scenarios/*.sh \
     deploy/demo/keep.sh deploy/demo/keep/*.sh tests/{applications,bench}/*.sh ctl/ui/vendor.sh
 shellcheck tests/hosts/{*.sh,init,systemctl} tests/scripts/debian-root.sh
+shellcheck deploy/examples/floating/*.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
     tests/cluster/src/flaky.c deploy/demo/keep/api.c
 
