@@ -108,7 +108,10 @@ create_vm() {
         "$(address "$1")" "${1#host}" >"$state/$1/upper/etc/systemd/network/lan.network"
     mount_root "$1"
     systemctl --quiet --root="$root" enable systemd-networkd.service
-    mkfs.ext4 -q -d "$root" "$disk" 8G
+    # Otherwise the first boot rebuilds caches that are already there, which is slow on an emulated CPU.
+    touch "$root"/{etc,var}/.updated
+    truncate --size 8G "$disk"
+    mkfs.ext4 -q -d "$root" "$disk"
     umount "$root"
     ip -n "$name-switch" tuntap add "$1" mode tap
     ip -n "$name-switch" link set "$1" master br0 up
@@ -202,6 +205,7 @@ up() {
     done
     [[ ${1:-} =~ ^[1-9][0-9]?$ ]] || usage
     mapfile -t hosts < <(seq -f host%g "$1")
+    if [ $create = create_vm ] && ! command -v qemu-system-x86_64 >/dev/null; then fail "install qemu-system-x86"; fi
     mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove it with: SHOAL_HOSTS=$name $0 down"
     trap down EXIT
     umask 022
