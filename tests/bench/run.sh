@@ -23,6 +23,8 @@
 # Without daemons, each alone:
 #   decisions [--short] [PART...]  a manager's decisions; parts: scheduler pass snapshot
 #   managers                       three managers and a thousand workers
+# Alone, on hosts with sshd:
+#   hosts [create] [floating]      swarm create; failover, upgrades and reboots beside keepalived
 # Alone, in Chromium:
 #   dashboard                      shoal ui with 1,000 simulated workers and 10,000 tasks
 set -euo pipefail
@@ -36,6 +38,12 @@ managers)
     ;;
 dashboard)
     exec tests/bench/dashboard.sh "${@:2}"
+    ;;
+hosts)
+    tests/scripts/install-packages.sh
+    cargo build --release --locked
+    deploy/package.sh "${CARGO_TARGET_DIR:-target}/release"
+    exec tests/bench/hosts.sh target/dist "${@:2}"
     ;;
 esac
 missing=()
