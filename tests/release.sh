@@ -26,6 +26,8 @@ step tests/scripts/v2-host/run.sh "$arm64"
 # Without an argument, this keeps both architectures in target/dist.
 step tests/packaged-host/run.sh
 step tests/release-files.sh
+step tests/hosts/run.sh
+step tests/hosts/run.sh --vm
 
 [ ${#failed[@]} = 0 ] || { printf 'failed: %s\n' "${failed[@]}" >&2; exit 1; }
 printf '\n== done (after %d s)\n' "$SECONDS"
