@@ -15,3 +15,4 @@ mod tokens;
 pub(crate) use api::fetch_unlock_key;
 pub(crate) use backup::{RestoreFlags, restore, save_backup};
 pub(crate) use command::SwarmCommand;
+pub(crate) use settings::limited_logs;

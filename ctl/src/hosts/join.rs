@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{
-    Driver, InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SwarmSpec, SystemInfo,
+    InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SwarmSpec, SystemInfo,
 };
 use shoal_syntax::human::counted;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, FLOATING_ADDRESSES, SSH, WAIT_FOR_VOLUMES};
@@ -24,6 +24,7 @@ use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::enum_value::parse_enum;
 use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::output::console::{note, print, print_line};
+use crate::swarm::limited_logs;
 use crate::transport::select::ConnectionFlags;
 use crate::transport::ssh::quote;
 use crate::transport::{Client, SwarmContext};
@@ -311,9 +312,7 @@ impl<'a> Run<'a> {
             spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), "true".to_owned());
         }
         if self.plan.limits_logs {
-            let options =
-                [("max-size", "10m"), ("max-file", "3")].map(|(key, value)| (key.into(), value.into())).into();
-            spec.task_defaults.log_driver = Some(Driver { name: "json-file".to_owned(), options });
+            spec.task_defaults.log_driver = Some(limited_logs("10m"));
         }
         let request = InitRequest {
             listen_addr: format!("0.0.0.0:{NODE_PORT}"),

@@ -1,7 +1,7 @@
 //! Swarm-wide settings: the flags that `init` and `update` share, and `shoal swarm update`.
 
 use clap::Args;
-use shoal_api::types::SwarmSpec;
+use shoal_api::types::{Driver, SwarmSpec};
 use shoal_syntax::label::{
     ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
 };
@@ -65,6 +65,9 @@ pub(crate) struct UpdateArgs {
     /// Remove a swarm label if it exists
     #[arg(long, value_name = "list")]
     label_rm: Vec<String>,
+    /// Size of each of three log files of a new task without log options, such as 10m; empty leaves that to daemon.json
+    #[arg(long, value_name = "size")]
+    log_max_size: Option<String>,
     #[command(flatten)]
     settings: SettingsFlags,
     /// TLS port on which the managers serve users, such as 2376; empty turns it off
@@ -115,6 +118,12 @@ impl SettingsFlags {
     }
 }
 
+/// Returns a log driver that keeps three files of this size.
+pub(crate) fn limited_logs(size: &str) -> Driver {
+    let options = [("max-size".to_owned(), size.to_owned()), ("max-file".to_owned(), "3".to_owned())];
+    Driver { name: "json-file".to_owned(), options: options.into() }
+}
+
 /// Runs `shoal swarm update`.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch(client).await?;
@@ -138,7 +147,10 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
             spec.labels.insert(key, value);
         }
     }
-    if args.autolock.is_none() && !has_labels && !args.settings.given() {
+    if let Some(size) = &args.log_max_size {
+        spec.task_defaults.log_driver = (!size.is_empty()).then(|| limited_logs(size));
+    }
+    if args.autolock.is_none() && args.log_max_size.is_none() && !has_labels && !args.settings.given() {
         return print_line("Nothing to change: `shoal swarm update --help` lists the flags.");
     }
     send(client, swarm.cluster.version.index, &spec, Rotation::default()).await?;
