@@ -8,11 +8,14 @@ mod server;
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use shoal_collections::SortedSet;
 use shoal_network::{Networks, TunnelConfig, TunnelSetup, TunnelStatus};
 use shoal_proxy::control::Channel;
+use shoal_runtime::client::Keeper;
+use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::ContainerId;
 use tokio::time::{sleep, timeout};
 
@@ -80,40 +83,75 @@ impl TunnelSupervisor {
             remove_tunnels(&self.helper, None).await?;
             return Ok(TunnelStatus::default());
         };
-        let (mut channel, is_known) = match current {
-            Some((channel, sent)) if sent.config == setup.config => (channel, Arc::ptr_eq(&sent, &setup)),
-            _ => (self.open(&setup.config).await?, false),
-        };
-        let request = if is_known { None } else { Some(&*setup) };
-        let call = async {
-            channel.send(&request).await?;
-            channel.next_tag().await?;
-            channel.receive().await
-        };
-        let status = timeout(HELPER_TIMEOUT, call).await??;
+        if let Some((mut channel, sent)) = current
+            && sent.config == setup.config
+        {
+            let status = call(&mut channel, if Arc::ptr_eq(&sent, &setup) { None } else { Some(&setup) }).await?;
+            self.current = Some((channel, setup));
+            return Ok(status);
+        }
+        let (id, mut channel) = self.open(&setup.config).await?;
+        let status = call(&mut channel, Some(&setup)).await?;
+        remove_tunnels(&self.helper, Some(&id)).await?;
         self.current = Some((channel, setup));
         Ok(status)
     }
 
-    /// Connects to a process of this program with this configuration, and ends all others.
-    async fn open(&mut self, config: &TunnelConfig) -> io::Result<Channel> {
+    /// Connects to a process of this program with this configuration. A new one gets the descriptors.
+    async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
         let kind = self.helper.kind(&format!("{hash:x}"))?;
-        if std::mem::take(&mut self.may_adopt)
-            && let Some((id, channel)) = self.helper.adopt(&self.helper.running().await?, &kind).await
-        {
-            remove_tunnels(&self.helper, Some(&id)).await?;
+        let earlier = if std::mem::take(&mut self.may_adopt) { self.helper.running().await? } else { SortedSet::new() };
+        if let Some((id, channel)) = self.helper.adopt(&earlier, &kind).await {
             channel.send_descriptors(&[]).await?;
-            return Ok(channel);
+            return Ok((id, channel));
         }
         let (id, channel) = self.helper.start(&kind).await?;
-        // The new queues keep the packets that are sent meanwhile. The old sockets must be closed before the first
-        // handshake, or they could receive its response.
-        let descriptors = self.networks.open_tunnel(config.clone()).await.map_err(io::Error::other);
-        remove_tunnels(&self.helper, Some(&id)).await?;
-        channel.send_descriptors(&Vec::from_iter(descriptors?.iter().map(AsFd::as_fd))).await?;
-        Ok(channel)
+        let descriptors = match self.held_by(&earlier, config).await {
+            Some(inherited) => inherited,
+            None => {
+                // Other sockets on the port could receive the response to the first handshake.
+                remove_tunnels(&self.helper, Some(&id)).await?;
+                self.networks.open_tunnel(config.clone()).await.map_err(io::Error::other)?
+            }
+        };
+        for (name, descriptor) in held_names(descriptors.len(), config).zip(&descriptors) {
+            let descriptor = descriptor.try_clone()?;
+            self.helper.on_keeper(&id, move |keeper, id| keeper.hold(id, &name, descriptor.as_fd())).await?;
+        }
+        for old in &earlier {
+            // It stops reading at once, while its exit takes long. It may be gone already.
+            drop(self.helper.on_keeper(old, |keeper, id| keeper.signal(id, Signal::KILL)).await);
+        }
+        channel.send_descriptors(&Vec::from_iter(descriptors.iter().map(AsFd::as_fd))).await?;
+        Ok((id, channel))
     }
+
+    /// Returns the descriptors that the keeper holds for one of these processes, if they are complete and suitable.
+    async fn held_by(&self, processes: &SortedSet<ContainerId>, config: &TunnelConfig) -> Option<Vec<OwnedFd>> {
+        for id in processes {
+            let held = self.helper.on_keeper(id, Keeper::held).await.unwrap_or_default();
+            let (names, descriptors): (Vec<String>, Vec<OwnedFd>) = held.into_iter().unzip();
+            if !names.is_empty() && held_names(names.len(), config).eq(names) {
+                return Some(descriptors);
+            }
+        }
+        None
+    }
+}
+
+/// The names under which the keeper holds the descriptors, for the program of a later release.
+fn held_names(count: usize, config: &TunnelConfig) -> impl Iterator<Item = String> {
+    (0..count).map(move |number| format!("{number}/{count} {}", config.listen))
+}
+
+async fn call(channel: &mut Channel, request: Option<&TunnelSetup>) -> io::Result<TunnelStatus> {
+    let exchange = async {
+        channel.send(&request).await?;
+        channel.next_tag().await?;
+        channel.receive().await
+    };
+    timeout(HELPER_TIMEOUT, exchange).await?
 }
 
 /// Kills and deletes the tunnel's containers, apart from `kept`.

@@ -52,7 +52,7 @@ impl Shared {
 }
 
 /// Opens a queue of the device and a socket for each pair of threads, in the calling thread's network namespace. They
-/// take their share of the packets at once, also from a tunnel that is still running.
+/// take their share of the packets at once, also from a tunnel that is still running. The next release inherits them in this order.
 pub(crate) fn open_descriptors(config: &TunnelConfig) -> io::Result<Vec<OwnedFd>> {
     let count = std::thread::available_parallelism().map_or(1, usize::from).min(TUNNEL_QUEUES_MAX);
     let mut descriptors = Vec::new();

@@ -59,7 +59,7 @@ pub struct TunnelConfig {
     /// The TAP device.
     pub(super) device: String,
     /// The UDP address on which to receive from peers.
-    pub(super) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// This host's address in the tunnel.
     pub(super) address: Ipv6Addr,
     /// Port of the VXLAN packets in the tunnel.
