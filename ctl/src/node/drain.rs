@@ -1,6 +1,6 @@
-//! Waits until a drained node has no tasks left, or until it is clear that the remaining ones cannot move.
+//! Waits until a drained node has no tasks or floating addresses left, or until it is clear that its tasks cannot move.
 
-use shoal_api::types::{Node, NodeState, Task, TaskState};
+use shoal_api::types::{FloatingStatus, Node, NodeState, Task, TaskState};
 use shoal_collections::SortedMap;
 use tokio::time::Instant;
 
@@ -35,10 +35,11 @@ pub(crate) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> 
             note(&status.message);
             last_message.clone_from(&status.message);
         }
-        if status.remaining.is_empty() {
+        if status.remaining.is_empty() && !is_handing_over(client, &node.id).await {
             return Ok(());
         }
-        stuck_since = if status.is_stuck() { stuck_since.or(Some(Instant::now())) } else { None };
+        let is_stuck = !status.remaining.is_empty() && status.is_stuck();
+        stuck_since = if is_stuck { stuck_since.or(Some(Instant::now())) } else { None };
         // Wait a while before failing, because a suitable node may be about to return.
         if stuck_since.is_some_and(|since| since.elapsed() >= STABLE_FOR) {
             let mut wanted = status.all.iter().filter(|task| task.desired_state <= TaskState::Running);
@@ -51,6 +52,13 @@ pub(crate) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> 
         }
         follow.pause().await?;
     }
+}
+
+/// A swarm with older managers refuses the request, and has no floating addresses.
+async fn is_handing_over(client: &Client, id: &str) -> bool {
+    let call = client.get("/shoal/swarm/addresses", "read the floating addresses");
+    let status: FloatingStatus = call.fetch().await.unwrap_or_default();
+    status.addresses.iter().filter_map(|address| address.previous.as_ref()).any(|previous| previous.id == id)
 }
 
 async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {

@@ -25,7 +25,8 @@ fn wait_count(swarm: &Swarm, host: usize, count: usize) {
 #[test]
 fn the_addresses_survive_a_drain_and_the_loss_of_their_holder() {
     let swarm = Swarm::new(Client::Shoal, 3, 0);
-    let image = swarm.start_registry().push_web("web", "v1");
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "v1");
     let leader = swarm.leader(0);
     let [first, spare] = [1, 2].map(|offset| (leader + offset) % 3);
     let set = |host: usize, value: &str| swarm.cli_ok(&format!("node update --availability {value} host{}", host + 1));
@@ -42,7 +43,8 @@ fn the_addresses_survive_a_drain_and_the_loss_of_their_holder() {
     wait_served(&swarm);
 
     let poller = HttpPoller::start(swarm.external_namespace(), TARGETS.map(|it| it.parse().unwrap()).into(), 40);
-    set(first, "drain");
+    set(first, "drain --wait");
+    assert_eq!(swarm.cli_ok("swarm addresses").matches(" held\n").count(), 2);
     wait_count(&swarm, first, 0);
     poller.finish_ok();
     wait_count(&swarm, leader, 2);
