@@ -17,7 +17,7 @@ pub mod daemon;
 pub mod docker_socket;
 pub mod doctor;
 pub mod events;
-pub mod helper;
+pub mod helper_main;
 pub mod host;
 pub mod identity;
 mod image_checks;

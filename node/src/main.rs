@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use shoald::settings::{self, Settings};
-use shoald::{cleanup, daemon, doctor, helper, logging, simulation};
+use shoald::{cleanup, daemon, doctor, helper_main, logging, simulation};
 
 fn main() -> ExitCode {
-    if let Some(outcome) = helper::run_if_helper() {
+    if let Some(outcome) = helper_main::run_if_helper() {
         return exit_code(outcome);
     }
     let matches = settings::command().get_matches();

@@ -15,7 +15,7 @@ pub mod csi;
 mod data_jobs;
 mod error;
 mod executor;
-mod helper;
+mod helper_container;
 mod history;
 mod image_collection;
 mod limits;

@@ -19,7 +19,7 @@ use shoal_runtime::signal::Signal;
 use shoal_runtime::spec::ContainerId;
 use tokio::time::{sleep, timeout};
 
-use crate::helper::Helper;
+use crate::helper_container::Helper;
 use crate::limits::{HELPER_TIMEOUT, TUNNEL_PEERS_WAIT, TUNNEL_POLL};
 pub use server::run_tunnel;
 

@@ -27,7 +27,7 @@ use crate::data_jobs::{BackupEntry, Copies, JobRunner, Restic, SwarmState};
 use crate::executor::{
     ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskContainers, TaskShutdown, key_of,
 };
-use crate::helper::Helper;
+use crate::helper_container::Helper;
 use crate::history::{History, HistorySampler};
 use crate::image_collection::ImageCollector;
 use crate::limits::{EVENT_QUEUE_CAPACITY, HOSTNAME_INTERVAL, LOAD_QUEUE_CAPACITY, REQUEST_QUEUE_CAPACITY};

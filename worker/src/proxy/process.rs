@@ -17,7 +17,7 @@ use shoal_runtime::client::Keeper;
 use shoal_runtime::spec::ContainerId;
 use tokio::net::TcpSocket;
 
-use crate::helper::Helper;
+use crate::helper_container::Helper;
 
 /// Below the exec root.
 pub const PROXY_DIRECTORY: &str = "proxy";

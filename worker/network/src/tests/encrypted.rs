@@ -94,7 +94,7 @@ async fn probes_find_the_path_mtu_and_a_lost_tunnel() {
     let begin = Instant::now();
     while !host.ip(&format!("route get {}", TunnelDevice::address_of(node(other)))).contains("mtu 1340") {
         assert!(begin.elapsed() < TIMEOUT, "the path MTU was not found");
-        // `ip` blocks the thread on which the probers run.
+        // tidy: allow sleep-in-test: the kernel announces no path MTU, and `ip` blocks the probers.
         sleep(Duration::from_millis(200)).await;
     }
     tunnels.pop();
