@@ -8,7 +8,6 @@ use shoal_collections::IndirectSort;
 use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND};
 
 use crate::error::Error;
-use crate::escape;
 use crate::output::console::{print_formatted, print_line};
 use crate::output::{Inspection, Listing, Row, Style};
 use crate::transport::Client;
@@ -91,5 +90,7 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
         Some(command) if command.current => "succeeded".to_owned(),
         Some(_) => "pending".to_owned(),
     };
-    print_line(&format!("\nServing: {}\nCommand: {}", escape::line(&serving), escape::line(&command)))
+    print_line("")?;
+    print_line(&format!("Serving: {serving}"))?;
+    print_line(&format!("Command: {command}"))
 }
