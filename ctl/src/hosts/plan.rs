@@ -294,7 +294,8 @@ impl Plan {
         for check in trial.checks.iter().filter(|check| check.status != DoctorStatus::Ok) {
             let name = check.name.as_str();
             let is_replaced = name == "ports" || (name == "logs" && self.limits_logs);
-            if is_replaced || (name.starts_with("host firewall, port") && host.firewall.is_some()) {
+            let is_unused = self.openings.is_encrypted && name == "host firewall, port 4789/udp";
+            if is_replaced || is_unused || (name.starts_with("host firewall, port") && host.firewall.is_some()) {
                 continue;
             }
             let is_needed = self.openings.is_encrypted && ["TAP devices", "IPv6"].contains(&name);
