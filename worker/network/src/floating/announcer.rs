@@ -35,6 +35,15 @@ enum Socket {
     Icmpv6(UdpSocket, SocketAddrV6),
 }
 
+/// Another host's claim to the address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Heard {
+    Nothing,
+    /// An ordinary ARP request from the address, as a former holder sends after a partition. It misleads its target too.
+    Request,
+    Announcement,
+}
+
 impl Announcer {
     pub(super) fn open(address: IpAddr, link: u32, MacAddress(mac): MacAddress) -> io::Result<Self> {
         match address {
@@ -64,9 +73,9 @@ impl Announcer {
         }
     }
 
-    /// Reads the queued packets, and returns whether one announces the address for another MAC address.
-    pub(super) fn heard_another(&self) -> bool {
-        let mut heard = false;
+    /// Reads the queued packets, and returns the strongest claim to the address.
+    pub(super) fn listen(&self) -> Heard {
+        let mut heard = Heard::Nothing;
         for _ in 0..FLOATING_PACKETS_PER_TICK {
             let mut packet = [0; 32];
             let received = match &self.socket {
@@ -77,12 +86,15 @@ impl Announcer {
                 break;
             }
             let same = |bytes: std::ops::Range<usize>| packet[bytes.clone()] == self.message[bytes];
-            heard |= match self.socket {
-                // The sender's and the target's address, and the sender's MAC address.
-                Socket::Arp(_) => same(14..18) && same(24..28) && !same(8..14),
+            heard = heard.max(match self.socket {
+                // The sender's address and MAC address, then the target's address.
+                Socket::Arp(_) if !same(14..18) || same(8..14) => Heard::Nothing,
+                Socket::Arp(_) if same(24..28) => Heard::Announcement,
+                Socket::Arp(_) => Heard::Request,
                 // The type, the target, and its MAC address.
-                Socket::Icmpv6(..) => same(0..1) && same(8..24) && !same(26..32),
-            };
+                Socket::Icmpv6(..) if same(0..1) && same(8..24) && !same(26..32) => Heard::Announcement,
+                Socket::Icmpv6(..) => Heard::Nothing,
+            });
         }
         heard
     }

@@ -8,7 +8,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::FloatingRole;
 
-use super::announcer::Announcer;
+use super::announcer::{Announcer, Heard};
 use super::failed;
 use crate::firewall::{IpFamily, NextHop, NextHops, floating_rules};
 use crate::limits::{FLOATING_BURST_TICKS, FLOATING_HANDOVER_TICKS, FLOATING_PERIOD_TICKS};
@@ -37,7 +37,7 @@ pub(super) struct Holder {
     exec_root: PathBuf,
     tag: Tag,
     wanted: Wanted,
-    /// Since the last change, or the last announcement of another host.
+    /// Since the last change, or the last claim of another host.
     ticks: u64,
     /// Each address's interface. Only Ethernet has announcements.
     held: SortedMap<IpAddr, (FoundLink, Option<Announcer>)>,
@@ -70,8 +70,11 @@ impl Holder {
         let outcome = is_due.then(|| self.refresh());
         self.ticks += 1;
         for (address, (_, announcer)) in &self.held {
-            if announcer.as_ref().is_some_and(Announcer::heard_another) {
+            let claim = announcer.as_ref().map_or(Heard::Nothing, Announcer::listen);
+            if claim == Heard::Announcement {
                 heard(*address);
+            }
+            if claim != Heard::Nothing {
                 self.ticks = 1;
             }
         }

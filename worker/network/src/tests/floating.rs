@@ -1,7 +1,9 @@
 //! Tests floating addresses: taking, announcing, handing over, restoring and releasing them.
 
+// tidy: allow sleep-in-test: it polls the state of the kernel, with a deadline
+
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -150,6 +152,24 @@ fn an_address_is_no_source_and_is_adopted_restored_and_cleaned_up() {
     assert!(within(&host.namespace, floating_addresses).is_empty());
     assert_eq!(host.nft(), "");
     assert_eq!(interface(), before);
+}
+
+#[test]
+fn a_former_holder_loses_the_neighbours_that_it_misleads() {
+    let fabric = Fabric::new(3);
+    let former = Node::new(&fabric.hosts[0]);
+    let current = Node::new(&fabric.hosts[1]);
+    let client = &fabric.hosts[2];
+    former.set(&ADDRESSES, FloatingRole::HandOver);
+    current.set(&ADDRESSES, HOLD);
+    former.await_addresses(&ADDRESSES);
+    current.await_addresses(&ADDRESSES);
+    for (from, to) in ADDRESSES.into_iter().zip([IpAddr::from(client.address()), client.address6().into()]) {
+        let send = || UdpSocket::bind((from, 0))?.send_to(b"?", (to, 9));
+        until(|| within(&former.host.namespace, send).is_ok());
+    }
+    current.await_client(client);
+    assert!(current.heard.try_recv().is_err(), "a holder without a session would have yielded");
 }
 
 #[test]
