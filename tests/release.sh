@@ -17,7 +17,6 @@ step tests/run.sh --all
 step tests/upgrade.sh
 step deploy/cross.sh check aarch64-apple-darwin --package shoal
 # The virtual machines run the programs that users get.
-command -v rpmbuild >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends rpm; }
 deploy/package.sh
 amd64=$(realpath "${CARGO_TARGET_DIR:-target}/x86_64-unknown-linux-gnu/release")
 arm64=$(realpath "${CARGO_TARGET_DIR:-target}/aarch64-unknown-linux-gnu/release")

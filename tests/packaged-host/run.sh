@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 here=tests/packaged-host
 
 tests/scripts/install-packages.sh
-packages=(e2fsprogs lintian qemu-system-x86 rpm)
+packages=(e2fsprogs lintian qemu-system-x86)
 if ! dpkg-query -s "${packages[@]}" >/dev/null 2>&1; then
     apt-get update -qq
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >/dev/null
