@@ -1,6 +1,6 @@
 //! `shoal swarm upgrade`: backs the swarm up, and installs a release on one host at a time.
 //!
-//! A host is current if its installed programs and its running daemon are those of the package, byte for byte.
+//! A host is current if its installed programs are those of the package, byte for byte, and its daemon runs them.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -80,7 +80,7 @@ async fn prepare(host: &Host, packages: &Packages) -> Result<Option<Upload>, Err
     let connection = &host.connection;
     let package = packages.choose(connection).await?;
     let upload = package.upload(connection).await?;
-    if running_digest(host).await? == new_digest(host, &upload).await? && upload.is_installed(connection).await? {
+    if runs_installed_program(host).await? && upload.is_installed(connection).await? {
         return Ok(None);
     }
     let installed = &host.node.description.engine.engine_version;
@@ -109,11 +109,10 @@ fn may_downgrade(installed: &str, offered: &str, client: &str) -> bool {
 
 async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snapshot) -> Result<(), Error> {
     let host = &rollout.hosts[index];
-    let wanted = new_digest(host, &upload).await?;
     let installation = tokio::time::timeout(rollout.timeout(), upload.install(&host.connection)).await;
     installation.map_err(|elapsed| host.connection.failure("install the package")(elapsed.into()))??;
     rollout.await_node(index, before).await?;
-    if running_digest(host).await? == wanted {
+    if runs_installed_program(host).await? {
         return Ok(());
     }
     Err(Error::Task {
@@ -122,12 +121,11 @@ async fn install(rollout: &Rollout, index: usize, upload: Upload, before: &Snaps
     })
 }
 
-async fn running_digest(host: &Host) -> Result<String, Error> {
-    host.connection.run("find the daemon", &format!(r#"{FIND_DAEMON}sha256sum <"$daemon/exe""#)).await
-}
-
-async fn new_digest(host: &Host, upload: &Upload) -> Result<String, Error> {
-    host.connection.run("read the new shoald", &format!("sha256sum <{}", upload.program("shoald"))).await
+/// An installation replaces the file, so a daemon that has not restarted since has another inode.
+async fn runs_installed_program(host: &Host) -> Result<bool, Error> {
+    let compare =
+        r#"for file in /usr/bin/shoald /usr/local/bin/shoald; do [ ! "$daemon/exe" -ef $file ] || echo yes; done"#;
+    Ok(!host.connection.run("find the daemon", &format!("{FIND_DAEMON}{compare}")).await?.is_empty())
 }
 
 #[cfg(test)]
