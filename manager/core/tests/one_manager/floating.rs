@@ -68,7 +68,8 @@ fn networks_avoid_floating_addresses() {
     };
     let subnet = create(&mut host, "a", Vec::new()).unwrap();
     host.request(ControlRequest::RemoveNetwork { reference: "a".to_owned() }).unwrap();
-    host.label(FLOATING_ADDRESSES, &subnet.address_from_bits(subnet.bounds().0 + 9).unwrap().to_string());
+    try_label(&mut host, FLOATING_ADDRESSES, &subnet.address_from_bits(subnet.bounds().0 + 9).unwrap().to_string())
+        .unwrap();
     assert_ne!(create(&mut host, "b", Vec::new()).unwrap(), subnet);
     let error = create(&mut host, "c", vec![IpamConfig { subnet, range: None, gateway: None }]).unwrap_err();
     assert!(error.message.contains("contains the floating address"), "{error}");
@@ -77,7 +78,7 @@ fn networks_avoid_floating_addresses() {
 #[test]
 fn a_viewer_can_neither_read_nor_set_the_command() {
     let mut host = swarm();
-    host.label(FLOATING_COMMAND, "TOKEN=hunter2 assign");
+    try_label(&mut host, FLOATING_COMMAND, "TOKEN=hunter2 assign").unwrap();
     let cluster = host.plane.tables().cluster().unwrap().clone();
     let spec = Box::new(cluster.spec.clone());
     let update = ControlRequest::UpdateCluster { version: cluster.meta.version, spec, rotation: Rotation::default() };
@@ -94,7 +95,7 @@ fn a_viewer_can_neither_read_nor_set_the_command() {
 #[test]
 fn a_restored_swarm_is_paused() {
     let mut host = swarm();
-    host.label(FLOATING_ADDRESSES, "192.168.1.9");
+    try_label(&mut host, FLOATING_ADDRESSES, "192.168.1.9").unwrap();
     assert_eq!(host.plane.tables().floating_addresses().count(), 1);
     let backup = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new()).encode().unwrap();
     let restore_node = RestoreNode {
@@ -109,6 +110,6 @@ fn a_restored_swarm_is_paused() {
     host.advance(std::time::Duration::from_secs(2));
     host.open_with(current());
     assert_eq!(host.plane.tables().floating_addresses().count(), 0);
-    host.label(FLOATING_PAUSED, "false");
+    try_label(&mut host, FLOATING_PAUSED, "false").unwrap();
     assert_eq!(host.plane.tables().floating_addresses().count(), 1);
 }
