@@ -1,4 +1,4 @@
-# Runs the tests for every change, and publishes the release files for a tag such as v0.2.0. The published install script
+# Runs the tests for every change, and publishes the release files for a tag such as v0.3.0. The published install script
 # downloads from that release, or from the repository variable SHOAL_DOWNLOAD_URL.
 name: CI
 
