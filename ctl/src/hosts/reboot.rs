@@ -16,7 +16,7 @@ use shoal_syntax::reason::READY_TO_REBOOT;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 
 use super::rolling::{RollingFlags, Rollout, interruptible};
-use super::spare::{Restart, Snapshot, is_in_maintenance};
+use super::spare::{Restart, Snapshot, absence, is_in_maintenance};
 use super::ssh::Connection;
 use super::{list_nodes, set_node};
 use crate::error::{EXIT_SUCCESS, Error};
@@ -114,6 +114,10 @@ async fn restart(rollout: &mut Rollout, index: usize, command: Option<&str>, bef
         shut_down(rollout, index).await
     };
     if let Err(error) = outcome.await {
+        if !is_still_up(rollout, index, &earlier).await {
+            note(&format!("{} is away, so it stays in maintenance.", rollout.hosts[index].name()));
+            return Err(error);
+        }
         let mut failures = vec![error];
         for key in [MAINTENANCE, REBOOT_FROM] {
             failures.extend(set_label(rollout, index, key, None).await.err());
@@ -136,6 +140,16 @@ async fn restart(rollout: &mut Rollout, index: usize, command: Option<&str>, bef
         rollout.hosts[index].connection = connection;
     }
     Ok(())
+}
+
+/// The user's command may have failed because it has shut the host down, or has broken its daemon.
+async fn is_still_up(rollout: &Rollout, index: usize, earlier_boot: &str) -> bool {
+    let host = &rollout.hosts[index];
+    if !boot_id(&host.connection).await.is_ok_and(|boot| boot == earlier_boot) {
+        return false;
+    }
+    let nodes = list_nodes(rollout.manager(index)).await.unwrap_or_default();
+    nodes.iter().any(|node| node.id == host.node.id && absence(node).is_none())
 }
 
 /// Waits until the tasks and floating addresses have left, and runs the user's command.
