@@ -167,7 +167,7 @@ fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<
     for record in records.iter().filter(|record| record.node_id == node.id && !record.missing) {
         let is_copy =
             |other: &VolumeRecord| other.name == record.name && other.node_id != node.id && !other.node_removed;
-        let can_move = record.current && record.written && record.slot > 0;
+        let can_move = record.current && record.written && record.slot > 0 && record.device.is_empty();
         if (will_move && can_move) || (!record.written && records.iter().any(is_copy)) {
             continue;
         }
@@ -195,7 +195,9 @@ async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeReco
     }
     let listed: VolumeListResponse = daemon.get("/volumes", ACTION).fetch().await?;
     for Volume { name, driver, labels, options, .. } in listed.volumes {
-        let is_on_disk = driver == "local" && options.unwrap_or_default().is_empty();
+        let options = options.unwrap_or_default();
+        let kind = options.get("type").map_or("", String::as_str);
+        let is_on_disk = driver == "local" && !["nfs", "nfs4", "cifs", "tmpfs"].contains(&kind);
         let is_recorded = records.iter().any(|record| record.node_id == node.id && record.name == name);
         if is_on_disk && !is_recorded && !labels.contains_key("com.docker.volume.anonymous") {
             let hint = format!("save what you need, and run `shoal volume rm {name}` on it");
@@ -236,6 +238,7 @@ mod tests {
             {"Name": "old", "NodeID": "a", "Slot": 1, "Written": true},
             {"Name": "global", "NodeID": "a", "Current": true, "Written": true},
             {"Name": "global", "NodeID": "b", "Current": true, "Written": true},
+            {"Name": "disk", "NodeID": "a", "Slot": 1, "Current": true, "Written": true, "Device": "/dev/sdb"},
             {"Name": "read", "NodeID": "a", "Slot": 1},
             {"Name": "read", "NodeID": "b", "Slot": 2},
             {"Name": "lost", "NodeID": "a", "Slot": 1, "Written": true, "Missing": true},
@@ -245,7 +248,7 @@ mod tests {
             let problems = data_problems(&node("a", "reachable"), &records, will_move);
             problems.iter().map(|it| it.to_string().rsplit(' ').next().unwrap().to_owned()).collect::<Vec<_>>()
         };
-        assert_eq!(volumes(false), ["db", "old", "global"]);
-        assert_eq!(volumes(true), ["old", "global"]);
+        assert_eq!(volumes(false), ["db", "old", "global", "disk"]);
+        assert_eq!(volumes(true), ["old", "global", "disk"]);
     }
 }
