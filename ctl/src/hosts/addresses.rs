@@ -23,8 +23,9 @@ impl Subnet {
         address.is_ipv4() && common_bits(self.0.into(), address) >= self.1
     }
 
-    fn overlaps(self, other: Self) -> bool {
-        self.contains(other.0.into()) || other.contains(self.0.into())
+    /// Returns whether this route overlaps `subnet`. Wider routes than any pool are a VPN's default route.
+    pub(super) fn collides_with(self, subnet: Self) -> bool {
+        self.1 >= 8 && (self.contains(subnet.0.into()) || subnet.contains(self.0.into()))
     }
 }
 
@@ -41,8 +42,7 @@ pub(super) fn free_pool(routes: &[Subnet]) -> Option<Subnet> {
         (0..1 << (length - 8)).rev().map(part)
     };
     let others = [Subnet(Ipv4Addr::new(172, 16, 0, 0), 16), Subnet(Ipv4Addr::new(198, 18, 0, 0), 15)];
-    // A VPN replaces the default route with wider routes than any pool.
-    let is_free = |pool: &Subnet| routes.iter().all(|route| route.1 < 8 || !route.overlaps(*pool));
+    let is_free = |pool: &Subnet| routes.iter().all(|route| !route.collides_with(*pool));
     (8..=16).flat_map(parts).chain(others).find(is_free)
 }
 

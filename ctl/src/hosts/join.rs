@@ -171,8 +171,11 @@ impl<'a> Run<'a> {
     }
 
     async fn read_swarm(&mut self, manager: Client) -> Result<(), Error> {
-        self.existing =
-            Some(Existing { cluster: fetch_swarm(&manager).await?.cluster, nodes: list_nodes(&manager).await? });
+        self.existing = Some(Existing {
+            cluster: fetch_swarm(&manager).await?.cluster,
+            nodes: list_nodes(&manager).await?,
+            networks: manager.get("/networks", "list the networks").fetch().await?,
+        });
         self.manager = Some(manager);
         Ok(())
     }

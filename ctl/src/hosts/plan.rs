@@ -8,7 +8,7 @@ mod tests;
 
 use std::net::IpAddr;
 
-use shoal_api::types::{ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, Node, NodeRole};
+use shoal_api::types::{ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, NetworkResource, Node, NodeRole};
 use shoal_collections::SortedSet;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH};
 
@@ -35,6 +35,7 @@ pub(super) struct Request {
 pub(super) struct Existing {
     pub(super) cluster: ClusterInfo,
     pub(super) nodes: Vec<Node>,
+    pub(super) networks: Vec<NetworkResource>,
 }
 
 #[derive(Debug, Default)]
@@ -99,6 +100,9 @@ pub(super) fn plan(request: &Request, existing: Option<&Existing>, hosts: &[&Fac
     for host in hosts {
         let Some(trial) = &host.trial else { continue };
         plan.check_system(host, trial);
+        if let Some(existing) = existing {
+            plan.check_routes(host, &existing.networks);
+        }
         for address in request.floating.iter().filter(|address| host.addresses.contains(address)) {
             plan.error(&host.name, format!("{address} is its own address"), "choose an unused --floating-address");
         }
@@ -286,6 +290,17 @@ impl Plan {
                 let fix = "connect the hosts by a private network or a VPN, or create the networks, including ingress, \
                            with --opt encrypted";
                 self.report(false, &host.name, message.to_owned(), fix);
+            }
+        }
+    }
+
+    fn check_routes(&mut self, host: &Facts, networks: &[NetworkResource]) {
+        for network in networks.iter().filter(|network| network.driver == "overlay") {
+            for subnet in network.ipam.config.iter().filter_map(|config| Subnet::parse(&config.subnet)) {
+                let Some(route) = host.routes.iter().find(|route| route.collides_with(subnet)) else { continue };
+                let message = format!("its route to {route} overlaps network {} ({subnet})", network.name);
+                let fix = "if tasks or clients use those addresses, create the network again with another --subnet";
+                self.report(false, &host.name, message, fix);
             }
         }
     }

@@ -40,7 +40,7 @@ fn swarm(hosts: &mut [Facts], roles: &str) -> Existing {
         host.swarm = Some(from_value(json!({"NodeID": host.name, "LocalNodeState": "active"})).unwrap());
         host.trial = None;
     }
-    Existing { cluster: ClusterInfo::default(), nodes }
+    Existing { cluster: ClusterInfo::default(), nodes, networks: Vec::new() }
 }
 
 fn plan_of(request: &Request, existing: Option<&Existing>, hosts: &[Facts]) -> Plan {
@@ -161,6 +161,18 @@ fn a_new_node_takes_the_address_that_fits_the_swarm() {
     let plan = plan_of(&Request::default(), Some(&existing), &hosts[1..]);
     assert_eq!(chosen(&plan), ["192.0.2.2"]);
     assert!(plan.findings[0].message.contains("not encrypted") && errors(&plan).is_empty());
+}
+
+#[test]
+fn a_route_of_a_new_host_into_an_overlay_network_gets_a_warning() {
+    let mut hosts = lan(2);
+    let mut existing = swarm(&mut hosts, "M");
+    let network = json!({"Name": "web", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.0.1.0/24"}]}});
+    existing.networks.push(from_value(network).unwrap());
+    hosts[1].routes.extend(["0.0.0.0/1", "10.0.0.0/16"].into_iter().filter_map(Subnet::parse));
+    let plan = plan_of(&Request::default(), Some(&existing), &hosts[1..]);
+    assert_eq!(plan.findings[0].message, "its route to 10.0.0.0/16 overlaps network web (10.0.1.0/24)");
+    assert!(errors(&plan).is_empty());
 }
 
 #[test]
