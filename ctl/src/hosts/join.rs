@@ -86,7 +86,7 @@ pub(crate) async fn create(args: CreateArgs, connection: &ConnectionFlags) -> Re
     }
     let swarm = run.existing.as_ref().map_or("", |existing| &existing.cluster.id);
     run.problems.extend(context::check_free(&config, &name, swarm, &flags.destinations).err());
-    run.check(&format!("The context {name:?} becomes the current one.\n")).await?;
+    run.check(&format!("The context {name:?} becomes the current one, for `docker` too.\n")).await?;
     if !flags.confirm.proceed()? {
         return Ok(EXIT_SUCCESS);
     }
