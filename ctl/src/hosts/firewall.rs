@@ -88,7 +88,10 @@ impl Firewall {
         for (source, protocol, ports) in allowed {
             let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
             if self == Self::Ufw {
-                lines.push(format!("ufw allow from {source} to any port {} proto {protocol}", ports.join(",")));
+                // With IPV6=no, ufw refuses this rule, which only encrypted networks need.
+                let optional = if source == TUNNEL_SUBNET && !openings.is_encrypted { " || true" } else { "" };
+                let list = ports.join(",");
+                lines.push(format!("ufw allow from {source} to any port {list} proto {protocol}{optional}"));
                 continue;
             }
             let family = if source.contains(':') { "ipv6" } else { "ipv4" };
