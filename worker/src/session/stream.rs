@@ -402,7 +402,10 @@ impl Stream {
             };
             send(&self.frames, ToManager::PathFaults(faults)).await?;
         }
-        if pending.path_faults.as_ref().zip(self.leader).is_some_and(|(it, leader)| it.unreachable.contains(&leader)) {
+        let faults = pending.path_faults.as_ref().zip(self.leader);
+        let is_leader_silent = faults.is_some_and(|(it, leader)| it.unreachable.contains(&leader));
+        // Each session repeats the report. A reply that queues behind its first assignments would end every one.
+        if is_leader_silent && self.applied > 0 {
             self.reply_due.get_or_insert(Instant::now() + SILENT_LEADER_TIMEOUT);
             self.send_heartbeat(0).await?;
         }
