@@ -165,6 +165,11 @@ pub(crate) fn is_in_maintenance(node: &Node) -> bool {
     node.spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true")
 }
 
+/// Returns whether tasks wait for their data on the node whatever their labels say. A drain takes precedence.
+pub(crate) fn is_awaited(node: &Node) -> bool {
+    node.spec.availability != Availability::Drain && is_in_maintenance(node)
+}
+
 /// Returns whether the node is active, and neither down, disconnected nor in maintenance.
 pub(crate) fn accepts_tasks(node: &Node) -> bool {
     node.spec.availability == Availability::Active

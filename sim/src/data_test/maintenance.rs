@@ -4,6 +4,7 @@ use shoal_manager_core::store::Tables;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlReply, ControlRequest, HOME, Mount, MountKind, NodeState, ServiceMode, ServiceSpec, TaskState,
+    UpdateOrder,
 };
 use shoal_worker_core::Input;
 
@@ -175,6 +176,23 @@ fn stateless_tasks_keep_their_count_while_every_host_reboots_and_then_spread_aga
             containers(swarm) != Vec::from_iter((0..HOSTS).map(HostId))
         });
     }
+}
+
+#[test]
+fn tasks_that_write_to_host_paths_do_not_move_to_a_rebooted_node() {
+    let mut swarm = Swarm::form(0, FormatVersion::CURRENT, "host paths");
+    let host = HostId(MANAGERS);
+    begin_maintenance(&mut swarm, host);
+    let mut spec = web(HOSTS as u64);
+    spec.update.order = UpdateOrder::StartFirst;
+    let kind = MountKind::Bind { source: "/srv/web".to_owned(), options: Default::default() };
+    spec.task.container.mounts = vec![Mount::new(kind, "/data")];
+    deploy(&mut swarm, spec);
+    let before = containers(&swarm);
+    set_label(&mut swarm, host, REBOOT_FROM, Some("boot")).unwrap();
+    set_label(&mut swarm, host, MAINTENANCE, None).unwrap();
+    swarm.run_for(seconds(10));
+    assert_eq!(containers(&swarm), before);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::predicates::{
     exited_on_its_own, initial_desired_state, is_current, is_in_maintenance, is_live, is_lost, may_start_first,
     update_state,
 };
-use crate::store::mounts::{data_paths, local_mounts};
+use crate::store::mounts::writes_local_data;
 use crate::store::{Slot, Tables, occupies};
 use crate::volumes::records;
 
@@ -128,10 +128,8 @@ pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) ->
 
 /// Returns whether the task can start elsewhere first, and leaves no data behind.
 fn leaves_before_reboot(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let has_data = service.spec.has_home()
-        || local_mounts(&task.spec).any(|mount| mount.is_writable)
-        || data_paths(&task.spec).next().is_some()
-        || !records::needed_by(tables, task).is_empty();
+    let has_data =
+        service.spec.has_home() || writes_local_data(&task.spec) || !records::needed_by(tables, task).is_empty();
     may_start_first(service, &task.spec) && !has_data
 }
 

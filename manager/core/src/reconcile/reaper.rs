@@ -6,8 +6,9 @@ use shoal_proto::model::{ServiceId, Task, TaskState, WaitForVolumes};
 use super::update;
 use crate::limits::WATCHED_HISTORY;
 use crate::plan::{Plan, Step, backoff};
-use crate::predicates::is_live;
+use crate::predicates::{is_awaited, is_live};
 use crate::store::{SlotKey, Tables};
+use crate::volumes::records::last_started;
 use crate::volumes::upgrade::may_have_written;
 use crate::volumes::waiting::wait_policy;
 
@@ -78,6 +79,9 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
         // It shows a revert that the command must not run again.
         counted.extend(tasks.iter().rfind(|task| task.status.state == TaskState::Complete).map(|task| task.id));
     }
+    // It ties the slot to its host paths on a node in maintenance.
+    let has_awaited_node = |task: &Task| task.node.and_then(|id| tables.node(id)).is_some_and(|node| is_awaited(node));
+    counted.extend(last_started(tables, slot).filter(|task| has_awaited_node(task)).map(|task| task.id));
     let oldest = older.iter().filter(|task| is_history(task) && Some(task.id) != data_holder).take(excess);
     for task in oldest.filter(|task| !counted.contains(&task.id)) {
         plan.push(Step::DeleteTask { task: task.id });

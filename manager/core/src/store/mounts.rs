@@ -133,6 +133,11 @@ pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
     host_paths(spec).filter(move |path| path.is_writable && !is_runtime(path.source)).map(|path| path.source)
 }
 
+/// Returns whether the spec writes to a named local volume, or to a host path that may hold data.
+pub(crate) fn writes_local_data(spec: &TaskSpec) -> bool {
+    local_mounts(spec).any(|mount| mount.is_writable) || data_paths(spec).next().is_some()
+}
+
 /// Returns whether two paths are the same, or one is inside the other.
 pub(crate) fn overlap(one: &str, other: &str) -> bool {
     Path::new(one).starts_with(other) || Path::new(other).starts_with(one)

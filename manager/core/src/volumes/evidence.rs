@@ -12,7 +12,7 @@ use super::records::{has_numbered_slot, last_started};
 use super::reports::ReportedVolumes;
 use crate::constraint::satisfies_all;
 use crate::names::name_list;
-use crate::predicates::accepts_tasks;
+use crate::predicates::{accepts_tasks, is_awaited};
 use crate::store::Tables;
 use crate::store::mounts::{data_paths, has_anonymous_volume, host_paths, overlap};
 
@@ -173,7 +173,8 @@ impl<'a> Evidence<'a> {
         for task in tables.slots_of(service.id).filter_map(|slot| last_started(tables, slot)) {
             let Some(node) = task.node.and_then(|node| tables.node(node)) else { continue };
             // A service that has the label and no record may have been told to give this node up.
-            let is_usable = accepts_tasks(node) && satisfies_all(&spec.task.placement.constraints, node);
+            let is_usable =
+                (accepts_tasks(node) || is_awaited(node)) && satisfies_all(&spec.task.placement.constraints, node);
             if task.slot == 0 || (service.spec.has_home() && (task.service_labels.contains_key(HOME) || !is_usable)) {
                 continue;
             }

@@ -7,7 +7,7 @@ use super::candidate::Candidate;
 use super::filter_reasons::FilterReason;
 use super::volumes::choose;
 use crate::constraint::first_unmet;
-use crate::predicates::is_in_maintenance;
+use crate::predicates::is_awaited;
 use crate::store::{is_bridged, required};
 
 /// A filter. It returns a reason if it rejects the node.
@@ -32,7 +32,7 @@ pub(super) fn rejections<'a>(
 
 fn ready<'a>(_: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
     let (state, availability) = (node.node.status.state, node.node.spec.availability);
-    let is_planned = availability != Availability::Drain && is_in_maintenance(node.node);
+    let is_planned = is_awaited(node.node);
     match (state, availability) {
         (NodeState::Ready, _) if is_planned => Some(FilterReason::Maintenance),
         (NodeState::Down, _) if is_planned => Some(FilterReason::Rebooting),

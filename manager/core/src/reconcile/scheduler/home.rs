@@ -11,7 +11,7 @@ use crate::limits::HOMES_MAX;
 use crate::names::{display_name, node_name};
 use crate::plan::Step;
 use crate::plan::tasks::sample_task;
-use crate::predicates::is_live;
+use crate::predicates::{is_awaited, is_live};
 use crate::store::{Tables, occupies};
 use crate::versions::can_store;
 use crate::volumes::advice::give_up_home;
@@ -71,7 +71,7 @@ pub(crate) fn choose_home(
     };
     let node = tables.node(id);
     let leaves = match node {
-        Some(node) => group.may_leave() && needs.obstacle(node, is_lasting).is_some(),
+        Some(node) => group.may_leave() && !is_awaited(node) && needs.obstacle(node, is_lasting).is_some(),
         None => group.policy() != WaitForVolumes::Always,
     };
     if leaves {

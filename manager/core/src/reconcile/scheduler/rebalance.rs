@@ -26,6 +26,7 @@ use crate::predicates::{
 };
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::unreachable::is_presumed_running;
+use crate::store::mounts::writes_local_data;
 use crate::store::{Slot, Tables};
 use crate::volumes::groups::earlier_home;
 use crate::volumes::records;
@@ -54,9 +55,11 @@ fn has_rebooted(node: &Node) -> bool {
 #[must_use]
 pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let default = is_refilling(tables);
-    let services: Vec<&Arc<Service>> =
-        tables.services().filter(|service| chosen_setting(tables, service).unwrap_or(default)).collect();
+    let refills = is_refilling(tables);
+    let is_enabled = |service: &Service| {
+        chosen_setting(tables, service).unwrap_or_else(|| refills && !writes_local_data(&service.spec.task))
+    };
+    let services: Vec<&Arc<Service>> = tables.services().filter(|service| is_enabled(service)).collect();
     if services.is_empty() {
         return plan;
     }

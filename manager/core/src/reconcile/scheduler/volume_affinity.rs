@@ -22,7 +22,7 @@ use crate::constraint::satisfies_all;
 use crate::limits::VOLUME_RECORDS_MAX;
 use crate::names::{display_name, node_name, task_name};
 use crate::predicates::{
-    ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_in_maintenance, is_live, is_stopped, may_start_first,
+    ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_awaited, is_in_maintenance, is_live, is_stopped, may_start_first,
 };
 use crate::store::mounts::{data_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
@@ -140,7 +140,7 @@ impl<'a> Search<'a, '_> {
                 self.check_no_standby()?;
             }
             let found = self.newest(own)?;
-            let is_required = self.waits() || found.as_ref().is_some_and(|found| self.will_fit(found.node));
+            let is_required = found.as_ref().is_some_and(|found| found.is_required || self.will_fit(found.node));
             return Ok(found.map(|found| DataNode { is_required, ..found }));
         }
         if let Some(home) = home_of_binds(self.tables, self.task) {
@@ -154,7 +154,7 @@ impl<'a> Search<'a, '_> {
             return Ok(Some(DataNode::new(node, own, Tie::Binds)));
         }
         if let Some(node) = node_of_paths(self.tables, self.task).and_then(|node| self.tables.node(node))
-            && self.will_fit(node)
+            && (is_awaited(node) || self.will_fit(node))
         {
             return Ok(Some(DataNode::new(node, own, Tie::Binds)));
         }
@@ -165,7 +165,7 @@ impl<'a> Search<'a, '_> {
         }
         self.check_no_standby()?;
         if let Some(node) = self.node_of_anonymous_volumes() {
-            let is_required = self.waits() || self.will_fit(node);
+            let is_required = self.waits() || is_awaited(node) || self.will_fit(node);
             return Ok(Some(DataNode { is_required, ..DataNode::new(node, own, Tie::AnonymousVolumes) }));
         }
         // Keep the slot's volumes on one node, in case a later spec mounts them together.
@@ -261,7 +261,7 @@ impl<'a> Search<'a, '_> {
             let remedy = format!("if the host still has the data, join it again first; {}", self.give_up(&copies));
             return Err(VolumeAffinity::blocked(self.locations(&copies), remedy));
         };
-        Ok(Some(DataNode { is_required: self.waits(), ..DataNode::new(node, copies, Tie::Binds) }))
+        Ok(Some(DataNode { is_required: self.waits() || is_awaited(node), ..DataNode::new(node, copies, Tie::Binds) }))
     }
 
     /// Returns the copies that the task may take over. Its constraints choose among them.
