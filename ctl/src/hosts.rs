@@ -24,13 +24,13 @@ use std::io::{self, IsTerminal};
 use std::time::Instant;
 
 use clap::Args;
-use shoal_api::types::{Node, NodeSpec};
+use shoal_api::types::{Node, NodeSpec, Task};
 use shoal_syntax::reason::ErrorCode;
 
 use crate::error::Error;
 use crate::limits::{MEMBERSHIP_TIMEOUT, POLL_INTERVAL};
 use crate::output::console::{agrees, note};
-use crate::transport::Client;
+use crate::transport::{Client, Filters};
 pub(crate) use join::{AddArgs, CreateArgs, add, create};
 pub(crate) use probe::serve_probes;
 pub(crate) use reboot::{RebootArgs, reboot};
@@ -64,6 +64,13 @@ impl ConfirmFlags {
 
 async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
     client.get("/nodes", "list the nodes").fetch().await
+}
+
+/// Lists the tasks that should be running on the node.
+async fn list_tasks(client: &Client, node: &Node) -> Result<Vec<Task>, Error> {
+    let filter = |key: &str, value: &str| (key.to_owned(), [(value.to_owned(), true)].into());
+    let filters = Filters::from([filter("node", &node.id), filter("desired-state", "running")]);
+    client.get("/tasks", "list the tasks").filters(&filters).fetch().await
 }
 
 /// Changes a node's spec, unless that makes no difference.

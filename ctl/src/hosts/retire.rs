@@ -4,13 +4,15 @@
 
 use clap::Args;
 use shoal_api::types::{
-    ContainerSummary, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Volume,
+    ContainerSummary, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task, Volume,
     VolumeListResponse, VolumeRecord,
 };
+use shoal_collections::SortedSet;
 
 use super::locate::LocateFlags;
+use super::spare::writes_to_host;
 use super::ssh::{Connection, Ssh};
-use super::{context, list_nodes, set_node, wait_until};
+use super::{context, list_nodes, list_tasks, set_node, wait_until};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::follow::WaitFlags;
 use crate::node::{describe_record, fetch_records, resolve, wait_for_drain};
@@ -44,6 +46,7 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
     let records = fetch_records(client, ACTION).await?;
     let mut problems = Vec::from_iter(quorum_problem(&node, &nodes));
     problems.extend(data_problems(&node, &records, args.move_volumes));
+    problems.extend(bind_problems(&node, &list_tasks(client, &node).await?));
     let host = match args.locate.connect(&ssh, client, &node).await {
         Ok(host) => Some(host),
         // The host has left in an earlier run, or it is dead.
@@ -183,6 +186,16 @@ fn data_problems(node: &Node, records: &[VolumeRecord], will_move: bool) -> Vec<
     problems
 }
 
+/// Names the host's paths that replicas write to. The managers keep no record of those, and no move copies them.
+fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
+    let host = &node.description.hostname;
+    let containers = tasks.iter().filter(|task| task.slot > 0).flat_map(|task| &task.spec.container_spec);
+    let mounts = containers.flat_map(|container| &container.mounts).filter(|mount| writes_to_host(mount));
+    let paths: SortedSet<&str> = mounts.map(|mount| mount.source.as_str()).collect();
+    let hint = format!("save what you need from it, and run `shoal node update --availability drain {host}`");
+    paths.into_iter().map(|path| Error::usage(format!("a task keeps data in {path} on {host}"), hint.clone())).collect()
+}
+
 /// Names the containers and volumes on the host of which the managers know nothing.
 async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeRecord]) -> Result<Vec<Error>, Error> {
     let host = &node.description.hostname;
@@ -229,6 +242,24 @@ mod tests {
         assert_eq!(problem(0, 2), None);
         assert!(problem(0, 3).unwrap().contains("only 1 of 2"));
         assert_eq!(problem(2, 3), None);
+    }
+
+    #[test]
+    fn a_host_path_that_a_replica_writes_to_is_not_abandoned() {
+        let task = |slot: u64, source: &str, is_read_only: bool| {
+            let mount = json!({"Type": "bind", "Source": source, "ReadOnly": is_read_only});
+            json!({"Slot": slot, "Spec": {"ContainerSpec": {"Mounts": [mount]}}})
+        };
+        let tasks: Vec<Task> = from_value(json!([
+            task(1, "/srv/db", false),
+            task(2, "/etc/ssl", true),
+            task(3, "/run/docker.sock", false),
+            task(0, "/var/log", false),
+        ]))
+        .unwrap();
+        let problems: Vec<String> =
+            bind_problems(&node("a", "reachable"), &tasks).iter().map(Error::to_string).collect();
+        assert_eq!(problems, ["a task keeps data in /srv/db on a"]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{
-    LocalNodeState, Node, NodeAvailability, NodeState, Service, Survival, SystemInfo, Task, UnlockRequest,
+    LocalNodeState, Node, NodeAvailability, NodeState, Service, Survival, SystemInfo, UnlockRequest,
 };
 use shoal_fs::chain;
 use shoal_syntax::human::counted;
@@ -18,14 +18,14 @@ use tokio::time::{sleep, timeout};
 use super::locate::LocateFlags;
 use super::spare::{self, Restart, Snapshot, Verdict};
 use super::ssh::{Connection, Ssh};
-use super::{ConfirmFlags, list_nodes};
+use super::{ConfirmFlags, list_nodes, list_tasks};
 use crate::error::{Error, Operation};
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::limits::{CONNECT_TIMEOUT, HOST_POLL_INTERVAL, STABLE_FOR};
 use crate::node::resolve;
 use crate::output::console::{note, print_line};
 use crate::swarm::fetch_unlock_key;
-use crate::transport::{Client, Filters};
+use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct RollingFlags {
@@ -187,9 +187,7 @@ impl Rollout {
         survival: &Survival,
         host: &Host,
     ) -> Result<Verdict, Error> {
-        let filter = |key: &str, value: &str| (key.to_owned(), [(value.to_owned(), true)].into());
-        let filters = Filters::from([filter("node", &host.node.id), filter("desired-state", "running")]);
-        let tasks: Vec<Task> = manager.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
+        let tasks = list_tasks(manager, &host.node).await?;
         Ok(snapshot.assess(survival, &host.node, &tasks, self.restart))
     }
 

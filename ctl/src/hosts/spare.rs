@@ -169,10 +169,15 @@ fn task_counts(service: &Service) -> (u64, u64) {
     service.service_status.as_ref().map_or((0, 0), |status| (status.running_tasks, status.desired_tasks))
 }
 
+/// Returns whether the mount is a path of the host in which a task can leave data.
+pub(super) fn writes_to_host(mount: &Mount) -> bool {
+    mount.kind == Some(MountType::Bind) && !mount.read_only && !mount.source.ends_with(".sock")
+}
+
 /// Predicts whether the managers keep the service's tasks on a node in maintenance.
 fn has_local_data(service: &Service) -> bool {
     let is_local = |mount: &Mount| match mount.kind {
-        Some(MountType::Bind) => !mount.source.ends_with(".sock"),
+        Some(MountType::Bind) => writes_to_host(mount),
         Some(MountType::Volume) | None => {
             let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
             let is_plugin = driver.is_some_and(|driver| !matches!(driver.name.as_str(), "" | "local"));
