@@ -136,6 +136,7 @@ impl Rollout {
         }
         Error::all(std::mem::take(&mut self.problems))?;
         lines.iter().try_for_each(|line| print_line(line))?;
+        snapshot.degraded().for_each(|text| note(&format!("WARNING: {text}")));
         self.flags.confirm.proceed()
     }
 

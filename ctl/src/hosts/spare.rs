@@ -146,6 +146,14 @@ impl Snapshot {
         nodes.iter().filter(|node| healthy.contains(node.id.as_str())).find_map(absence)
     }
 
+    /// Describes the services that lack tasks, as after a run that stopped. A new run does not wait for those.
+    pub(super) fn degraded(&self) -> impl Iterator<Item = String> {
+        self.services.iter().filter(|service| service.job_status.is_none()).filter_map(|service| {
+            let (running, desired) = task_counts(service);
+            (running < desired).then(|| format!("service {} has only {running} of {desired} tasks", service.spec.name))
+        })
+    }
+
     /// Names a service that has fewer running tasks than it had, and than it now wants.
     pub(super) fn short_service(&self, services: &[Service]) -> Option<String> {
         let earlier: SortedMap<&str, u64> =
