@@ -114,6 +114,11 @@ impl PackageFlags {
             }
         }
         let newest = found.iter().map(|package| version_numbers(&package.version)).max().unwrap_or_default();
+        let is_named = |package: &&Package| self.package.contains(&package.path);
+        if let Some(older) = found.iter().filter(is_named).find(|it| version_numbers(&it.version) != newest) {
+            let message = format!("{} is older than another of the release files", older.path.display());
+            return Err(Error::usage(message, "name only the files of one version"));
+        }
         found.retain(|package| version_numbers(&package.version) == newest);
         found.iter_mut().try_for_each(Package::verify)?;
         Ok(Packages(found))
@@ -276,6 +281,14 @@ mod tests {
             name("aarch64\ndeb\ntar.gz\n").unwrap_err(),
             "shoal_VERSION_arm64.deb or shoal_VERSION_arm64.tar.gz"
         );
+    }
+
+    #[test]
+    fn a_named_file_is_not_passed_over_for_a_newer_one() {
+        let names = ["shoal_1.0.0_amd64.deb", "shoal_1.1.0_arm64.deb"];
+        let (directory, _) = release(&names);
+        let flags = PackageFlags { package: names.map(|name| directory.path().join(name)).to_vec() };
+        assert!(flags.find().unwrap_err().to_string().contains("shoal_1.0.0_amd64.deb is older"));
     }
 
     #[test]
