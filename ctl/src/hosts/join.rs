@@ -92,9 +92,10 @@ pub(crate) async fn create(args: CreateArgs, connection: &ConnectionFlags) -> Re
     }
     let manager = run.apply(&LocateFlags::default()).await?;
     let swarm = fetch_swarm(&manager).await?.cluster.id;
-    if config.swarm_context(&name)?.is_none_or(|context| context.swarm != swarm) {
-        config.save_swarm_context(&SwarmContext { name: name.clone(), swarm, managers: run.managers() })?;
-    }
+    let known = config.swarm_context(&name)?.filter(|context| context.swarm == swarm);
+    let mut managers = known.map(|context| context.managers).unwrap_or_default();
+    run.add_managers(&mut managers);
+    config.save_swarm_context(&SwarmContext { name: name.clone(), swarm, managers })?;
     config.select_context(&name)?;
     // An address never moves back, so its first holder is chosen only when all nodes are there.
     let add_addresses = async || add_floating_addresses(&manager, &run.request.floating).await.map(|()| true);
@@ -121,11 +122,7 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
         return Ok(EXIT_SUCCESS);
     }
     run.apply(&locate).await?;
-    let mut added = run.managers();
-    context::change_managers(client, |managers| {
-        added.retain(|manager| !managers.contains(manager));
-        managers.extend(added);
-    })?;
+    context::change_managers(client, |managers| run.add_managers(managers))?;
     print_line("The nodes are ready.").map(|()| EXIT_SUCCESS)
 }
 
@@ -331,10 +328,14 @@ impl<'a> Run<'a> {
         Ok(client)
     }
 
-    /// Returns the addresses of the hosts that are managers, as a context has them.
-    fn managers(&self) -> Vec<crate::transport::host::Host> {
-        let managers = self.hosts.iter().zip(&self.plan.steps).filter(|(_, step)| step.role == NodeRole::Manager);
-        managers.map(|(host, _)| context::address(&host.connection.destination)).collect()
+    /// Adds the hosts that are managers to a context's list, unless it has them.
+    fn add_managers(&self, managers: &mut Vec<crate::transport::host::Host>) {
+        for (host, step) in self.hosts.iter().zip(&self.plan.steps) {
+            let address = context::address(&host.connection.destination);
+            if step.role == NodeRole::Manager && !managers.contains(&address) {
+                managers.push(address);
+            }
+        }
     }
 }
 
