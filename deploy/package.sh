@@ -22,7 +22,9 @@ else
     done
 fi
 cd "$(dirname "$0")/.."
-for pair in dpkg-deb:dpkg rpmbuild:rpm readelf:binutils; do
+tools=(dpkg-deb:dpkg readelf:binutils)
+[ ${#directories[@]} != 0 ] || tools+=(rpmbuild:rpm)
+for pair in "${tools[@]}"; do
     command -v "${pair%:*}" >/dev/null || fail "${pair%:*} is missing; install the package ${pair#*:}"
 done
 url=${SHOAL_DOWNLOAD_URL:-}
@@ -111,7 +113,7 @@ for machine in "${!programs[@]}"; do
     # strip knows only this machine's architecture. Cargo has stripped a release build.
     [ "$machine" != "$(uname -m)" ] || strip "$files"/bin/*
     build_deb
-    build_rpm
+    if command -v rpmbuild >/dev/null; then build_rpm; else echo "package.sh: no rpm is built, because rpmbuild is missing" >&2; fi
     # This comes last, because it changes the files.
     build_tarball
 done
