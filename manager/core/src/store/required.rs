@@ -163,6 +163,8 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::User { .. } | Write::StackPolicy { .. } => V10,
         // An older manager that joined later would create unencrypted networks.
         Write::Cluster { object, .. } if encrypts_by_default(&object.spec) => FormatVersion::V15,
+        // It would also show the command to viewers.
+        Write::Cluster { object, .. } if object.spec.labels.contains_key(label::FLOATING_COMMAND) => FormatVersion::V15,
         Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
         Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
         Write::Cluster { object, .. } if object.has_volume_records => V6,
