@@ -16,7 +16,8 @@ import psycopg2
 import redis
 
 VERSION = 1
-queue = redis.Redis("redis")
+# Without a timeout, the worker would wait forever for a Redis whose host has lost power.
+queue = redis.Redis("redis", socket_timeout=15)
 
 
 @contextmanager
