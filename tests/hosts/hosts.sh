@@ -53,7 +53,7 @@ on_laptop() {
         mount --bind "$HOME/passwd" /etc/passwd
         mount --bind "$HOME/hosts" /etc/hosts
         mount -t tmpfs run /run
-        exec env -i HOME="$HOME" PATH="$PATH" TERM="${TERM:-dumb}" "$@"' sh "$@"
+        exec env -i HOME="$HOME" TMPDIR="$HOME" PATH="$PATH" TERM="${TERM:-dumb}" "$@"' sh "$@"
 }
 laptop() { (HOME=$state/laptop on_laptop "$@"); }
 
@@ -241,7 +241,7 @@ down() {
     # Remove whatever exists, also after a partial start.
     set +e
     local spaces space pids
-    spaces=$(ip netns list | grep -oE "^$name-(switch|laptop|host[0-9]+)( |$)")
+    spaces=$(ip netns list 2>/dev/null | cut -d' ' -f1 | grep -xE "$name-(switch|laptop|host[0-9]+)")
     for _ in $(seq 100); do
         mapfile -t pids < <(for space in $spaces; do ip netns pids "$space"; done)
         [ ${#pids[@]} = 0 ] || kill -KILL "${pids[@]}"

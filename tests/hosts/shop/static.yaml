@@ -5,14 +5,8 @@ services:
   static:
     image: shop-base
     build: base
-    # httpd forks for each request. Like any good server, this finishes the open requests before it exits.
-    command:
-      - sh
-      - -c
-      - |
-        trap 'kill $$!; for _ in $$(seq 30); do pidof httpd >/dev/null || break; sleep 0.1; done; exit' TERM
-        httpd -f -h /www &
-        wait
+    command: [python3, /bin/serve.py]
+    volumes: ["/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"]
     ports: ["8080:80"]
     healthcheck:
       test: [CMD, wget, -qO-, "http://127.0.0.1/"]

@@ -1,6 +1,5 @@
 FROM scratch
-COPY busybox /bin/
+COPY busybox serve.py /bin/
 RUN ["/bin/busybox", "--install", "-s", "/bin"]
-RUN mkdir -p /etc /www && echo hello >/www/index.html && \
-    printf 'root:x:0:0::/:/bin/sh\nguest:x:1000:1000::/:/bin/sh\n' >/etc/passwd
+RUN mkdir -p /etc && printf 'root:x:0:0::/:/bin/sh\nguest:x:1000:1000::/:/bin/sh\n' >/etc/passwd
 ENV PATH=/bin:/usr/bin:/usr/lib/postgresql/15/bin
