@@ -51,7 +51,8 @@ async def main(address: str, per_second: int) -> None:
         await asyncio.sleep(start + count / per_second - time.monotonic())
     end = time.monotonic()
     await asyncio.gather(*running)
-    times = sorted([start, *served, end])
+    # The few responses that arrive after the last request say nothing about the service between them.
+    times = [start, *(at for at in served if at < end), end]
     print("requests", count)
     print("failed", count - len(served))
     print(f"longest_gap {max(later - earlier for earlier, later in itertools.pairwise(times)):.2f}")
