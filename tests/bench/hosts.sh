@@ -69,6 +69,9 @@ CONF
     eventually peer_is_held_by "$1"
 }
 peer_is_held_by() { equal "$(holders $peer "${members[@]}")" "$1"; }
+runs_on() {
+    equal "$(shoal service ps --format '{{.Node}} {{.CurrentState}}' shop_static | sed -n 's/ Running.*//p' | sort | xargs)" "$1"
+}
 is_settled() {
     equal "$(shoal node ls --format '{{.Status}} {{.ManagerStatus}}' | sort | xargs)" "Ready Leader Ready Reachable Ready Reachable"
     equal "$(shoal service ls --format '{{.Replicas}}')" 3/3
@@ -95,6 +98,11 @@ measure_loss() {
         holder=$(shoal node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n "s/ $1//p" | tail -n 1)
         hand_over_to "$holder" "${members[@]}"
         start_keepalived "$holder"
+        # The handover has moved the tasks too. If they were all lost, both addresses would wait for their replacements.
+        shoal service scale --detach shop_static=0 >/dev/null
+        eventually runs_on ""
+        shoal service scale --detach shop_static=3 >/dev/null
+        eventually runs_on "${members[*]}"
         eventually is_settled
         equal "$(shoal node ls --filter "name=$holder" --format '{{.ManagerStatus}}')" "$1"
         under_load lose "$holder"
