@@ -26,7 +26,7 @@ async def request(address: str, port: int, served: list[float]) -> None:
     started = time.strftime("%T")
     try:
         response = await asyncio.wait_for(get(address, port), TIMEOUT)
-    except (OSError, asyncio.TimeoutError) as error:
+    except OSError as error:
         print(f"error at {started} on port {port}: {error!r}")
         return
     if response.startswith(b"HTTP/1.1 200") and b"hello" in response:
