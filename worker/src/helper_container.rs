@@ -32,7 +32,7 @@ pub(crate) struct Helper {
     keeper: Keeper,
     /// The name of its directory in the exec root, and the beginning of its containers' names.
     name: &'static str,
-    /// The program's path in the container, by which it knows what to be.
+    /// The program's path in the container. `shoald` runs as the proxy or the tunnel depending on this name.
     command: &'static str,
     directory: PathBuf,
     program: PathBuf,

@@ -43,7 +43,7 @@ pub(super) struct Host {
     pub(super) node: Node,
     pub(super) connection: Connection,
     pub(super) daemon: Client,
-    /// What the plan says will happen to it. Without that, it is left alone.
+    /// The plan's description of the work on this host. `None` skips the host.
     pub(super) work: Option<String>,
 }
 

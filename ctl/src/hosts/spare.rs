@@ -10,7 +10,7 @@ use shoal_syntax::label::{HOME, MAINTENANCE};
 use crate::error::Error;
 use crate::output::order::natural;
 
-/// What restarts on a host.
+/// Whether the whole host restarts, or only its daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Restart {
     /// Its containers keep running.

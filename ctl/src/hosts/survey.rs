@@ -56,7 +56,7 @@ pub(super) struct Facts {
     pub(super) trial: Option<Trial>,
 }
 
-/// What the new programs have found on a host.
+/// The results of running the uploaded programs on a host, before they are installed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trial {
     pub(super) package: String,

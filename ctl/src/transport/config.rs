@@ -149,7 +149,7 @@ impl ConfigDir {
         created.and_then(|()| replace(&path, &meta.to_string())).map_err(Error::file("write", &path))
     }
 
-    /// Does what `docker context use` does.
+    /// Makes this the current context, like `docker context use`.
     pub(crate) fn select_context(&self, name: &str) -> Result<(), Error> {
         if self.current_context()?.as_deref() != Some(name) {
             self.update(|settings| drop(settings.insert("currentContext".to_owned(), name.into())))?;

@@ -41,7 +41,7 @@ pub(super) struct Holder {
     ticks: u64,
     /// Each address's interface. Only Ethernet has announcements.
     held: SortedMap<IpAddr, (FoundLink, Option<Announcer>)>,
-    /// What the nftables tables contain; `None` while an earlier run may have left them.
+    /// The next hops in the nftables tables. `None` if unknown, because an earlier daemon may have left tables.
     next_hops: Option<NextHops>,
 }
 

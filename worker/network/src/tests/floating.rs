@@ -34,7 +34,8 @@ impl<'a> Node<'a> {
 
     fn set(&self, addresses: &[IpAddr], role: FloatingRole) {
         let roles = addresses.iter().map(|address| (*address, role)).collect();
-        let announced = addresses.iter().copied().filter(|_| role != FloatingRole::HandOver).collect();
+        let to_announce = if role == FloatingRole::HandOver { &[] } else { addresses };
+        let announced = to_announce.iter().copied().collect();
         let hearing = self.hearing.clone();
         let floating = &self.floating;
         within(&self.host.namespace, || {
