@@ -4,10 +4,12 @@
 //! docs/reference/labels.md derive from the table. What a value means is left to the code that uses the label.
 
 mod read;
+mod route_option;
 mod row;
 mod table;
 
 pub use read::*;
+pub use route_option::*;
 pub use row::*;
 pub use table::*;
 

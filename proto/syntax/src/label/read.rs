@@ -117,7 +117,7 @@ impl Label {
             Value::Port => port(labels, self.key).map(drop),
             Value::Size => size(labels, self.key).map(drop),
             Value::OneOf(words) => exact(labels, self.key, |text| words.contains(&text).then_some(())).map(drop),
-            Value::List(_) | Value::Secret(_) | Value::Text(_) => Ok(()),
+            Value::List(_) | Value::Secret(_) | Value::Config(_) | Value::Text(_) => Ok(()),
         }
     }
 

@@ -69,6 +69,8 @@ pub enum Value {
     List(&'static str),
     /// The name of a secret with this content.
     Secret(&'static str),
+    /// The name of a config with this content.
+    Config(&'static str),
     /// Text of this form, which the label's own parser checks.
     Text(&'static str),
 }
@@ -90,6 +92,7 @@ impl fmt::Display for Value {
             Self::OneOf(only) => write!(out, "`{}`", only.concat()),
             Self::List(entries) => write!(out, "a list of {entries}"),
             Self::Secret(content) => write!(out, "a secret with {content}"),
+            Self::Config(content) => write!(out, "a config with {content}"),
             Self::Text(form) => out.write_str(form),
         }
     }

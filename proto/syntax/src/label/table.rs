@@ -77,23 +77,60 @@ table! {
     /// Sends those requests to the service.
     ROUTE = "shoal.route", [Service], User, Checked, 8/1, List("`[http://]HOST[/PATH]:PORT`");
     /// Other clients get 403.
-    ROUTE_ALLOW = "shoal.route.allow", [Service], User, Allowed, 1/1, List("addresses and subnets"), needs ROUTE;
+    ROUTE_ALLOW = "shoal.route.allow", [Service, Swarm], User, Allowed, 1/1, List("addresses and subnets"), needs ROUTE;
     /// Requires one of these users. Tasks do not get the `Authorization` header.
     ROUTE_BASIC_AUTH = "shoal.route.basic-auth", [Service], User, Checked, 1/1,
         Secret("the lines of `htpasswd -nB`"), needs ROUTE;
     /// Serves this certificate instead of obtaining one.
     ROUTE_CERTIFICATE = "shoal.route.certificate", [Service], User, Checked, 1/1,
         Secret("a PEM chain and key"), needs ROUTE;
+    /// Compresses text with zstd, Brotli or gzip.
+    ROUTE_COMPRESS = "shoal.route.compress", [Service, Swarm], User, Allowed, 16/1, Boolean, needs ROUTE;
+    /// Replaces the proxy's own error and maintenance pages.
+    ROUTE_ERROR_PAGE = "shoal.route.error-page", [Service, Swarm], User, Checked, 16/1, Config("HTML"), needs ROUTE;
+    /// Asks this service whether to admit each request.
+    ROUTE_FORWARD_AUTH = "shoal.route.forward-auth", [Service], User, Checked, 16/1,
+        Text("`SERVICE:PORT[/PATH]`"), needs ROUTE;
     /// Speaks HTTP/2 without TLS to the tasks, as gRPC needs.
     ROUTE_H2C = "shoal.route.h2c", [Service], User, Allowed, 1/1, Boolean, needs ROUTE;
+    /// Tasks get these from the answer to `forward-auth`, and never from the client.
+    ROUTE_IDENTITY_HEADERS = "shoal.route.identity-headers", [Service], User, Allowed, 16/1,
+        List("header names"), needs ROUTE;
     /// Larger requests get 413.
-    ROUTE_MAX_BODY = "shoal.route.max-body", [Service], User, Allowed, 1/1, Size, needs ROUTE;
+    ROUTE_MAX_BODY = "shoal.route.max-body", [Service, Swarm], User, Allowed, 1/1, Size, needs ROUTE;
+    /// The requests that a client may send at once. Default: the number in `rate-limit`.
+    ROUTE_RATE_BURST = "shoal.route.rate-burst", [Service, Swarm], User, Allowed, 16/1, Text("a number"), needs ROUTE;
+    /// A faster client gets 429. Each node counts alone.
+    ROUTE_RATE_LIMIT = "shoal.route.rate-limit", [Service, Swarm], User, Allowed, 16/1,
+        Text("`REQUESTS/PERIOD`, such as `100/1m`"), needs ROUTE;
     /// Redirects the service's other hosts to this one, with status 308.
     ROUTE_REDIRECT = "shoal.route.redirect", [Service], User, Allowed, 1/1, Text("a host name"), needs ROUTE;
+    /// Answers with a redirect, by default 302, that keeps the query. A final `/*` keeps the rest of the path.
+    ROUTE_REDIRECT_TO = "shoal.route.redirect-to", [Service], User, Allowed, 16/1,
+        Text("`[STATUS] URL` or `[STATUS] /PATH`"), needs ROUTE;
+    /// Puts this in place of the route's path.
+    ROUTE_REPLACE_PREFIX = "shoal.route.replace-prefix", [Service], User, Allowed, 16/1, Text("a path"), needs ROUTE;
+    /// Sets a header of requests. An empty value removes it.
+    ROUTE_REQUEST_HEADER = "shoal.route.request-header.NAME", [Service, Swarm], User, Allowed, 16/1,
+        Text("text"), needs ROUTE;
+    /// The same for responses.
+    ROUTE_RESPONSE_HEADER = "shoal.route.response-header.NAME", [Service, Swarm], User, Allowed, 16/1,
+        Text("text"), needs ROUTE;
+    /// Adds HSTS and the usual security headers to responses that lack them.
+    ROUTE_SECURITY_HEADERS = "shoal.route.security-headers", [Service, Swarm], User, Allowed, 16/1,
+        Boolean, needs ROUTE;
     /// Keeps a client on one task with a cookie, through any node.
     ROUTE_STICKY = "shoal.route.sticky", [Service], User, Allowed, 1/1, Boolean, needs ROUTE;
     /// Removes the route's path, and sends it in `X-Forwarded-Prefix`.
     ROUTE_STRIP_PREFIX = "shoal.route.strip-prefix", [Service], User, Allowed, 1/1, Boolean, needs ROUTE;
+    /// The roots of the tasks' certificates.
+    ROUTE_TASK_CA = "shoal.route.task-ca", [Service], User, Checked, 16/1, Config("certificates in PEM"), needs ROUTE;
+    /// Speaks HTTPS to the tasks. A name needs `task-ca`.
+    ROUTE_TASK_TLS = "shoal.route.task-tls", [Service], User, Allowed, 16/1,
+        Text("the name in their certificates, or `unverified`"), needs ROUTE;
+    /// How long a request may carry no data. Default: 5 minutes.
+    ROUTE_TIMEOUT = "shoal.route.timeout", [Service, Swarm], User, Allowed, 16/1,
+        Duration(SECOND..=time::Duration::from_hours(24)), needs ROUTE;
 }
 "Canaries and autoscaling" TRAFFIC_LABELS {
     /// Tries an update on this share of the requests first.
@@ -186,6 +223,12 @@ table! {
     ACME_DIRECTORY = "shoal.acme.directory", [Swarm], User, Refused, 8/1, Text("an `https://` URL");
     /// More roots for that CA's server.
     ACME_CA = "shoal.acme.ca", [Swarm], User, Refused, 8/1, Text("only certificates, in PEM");
+    /// The external account that the CA requires.
+    ACME_EAB = "shoal.acme.eab", [Swarm], User, Refused, 16/1, Secret("`KEY_ID:HMAC_KEY`");
+    /// The DNS providers, for wildcards and for hosts that the CA cannot reach.
+    DNS_PROVIDERS = "shoal.dns.providers", [Swarm], User, Refused, 16/1, List("`DOMAIN=SECRET`");
+    /// Keeps their address records pointed at the nodes that serve routes.
+    DNS_PUBLISH = "shoal.dns.publish", [Swarm], User, Refused, 16/1, List("host names");
     /// Where routes are served without TLS. Default: 80.
     PROXY_HTTP_PORT = "shoal.proxy.http-port", [Swarm], User, Refused, 8/1, Port;
     /// Where routes are served with TLS. Default: 443.
@@ -244,7 +287,11 @@ pub fn all() -> impl Iterator<Item = &'static Label> {
     SECTIONS.iter().flat_map(|(_, rows)| *rows)
 }
 
-/// Returns the row with this key.
+/// Returns the row with this key. A route option's key can have a header's name and a selector.
 pub fn find(key: &str) -> Option<&'static Label> {
-    if key.starts_with(super::PREFIX) { all().find(|row| row.key == key) } else { None }
+    if !key.starts_with(super::PREFIX) {
+        return None;
+    }
+    let exact = all().find(|row| row.key == key);
+    exact.or_else(|| Some(super::RouteOption::parse(key)?.row))
 }

@@ -1,0 +1,37 @@
+//! The keys of route options: `shoal.route.OPTION[.HEADER][@[HOST][/PATH]]`.
+
+use super::row::Label;
+use super::table::ROUTE_LABELS;
+
+/// The prefix of every route option.
+pub const ROUTE_OPTION_PREFIX: &str = "shoal.route.";
+
+/// The end of a row's key that stands for a header's name.
+const HEADER_SUFFIX: &str = "NAME";
+
+/// The parts of a route option's key.
+#[derive(Debug, Clone, Copy)]
+pub struct RouteOption<'a> {
+    pub row: &'static Label,
+    /// The header's name. It is empty unless the row's key ends in `NAME`.
+    pub header: &'a str,
+    /// The text after `@`, which selects some of the service's routes.
+    pub selector: Option<&'a str>,
+}
+
+impl<'a> RouteOption<'a> {
+    /// Returns `None` unless the key is that of a known option.
+    pub fn parse(key: &'a str) -> Option<Self> {
+        if !key.starts_with(ROUTE_OPTION_PREFIX) {
+            return None;
+        }
+        let (name, selector) = match key.split_once('@') {
+            Some((name, selector)) => (name, Some(selector)),
+            None => (key, None),
+        };
+        ROUTE_LABELS.iter().find_map(|row| match row.key.strip_suffix(HEADER_SUFFIX) {
+            Some(prefix) => Some(Self { row, header: name.strip_prefix(prefix)?, selector }),
+            None => (row.key == name).then_some(Self { row, header: "", selector }),
+        })
+    }
+}
