@@ -33,6 +33,7 @@ mod load_report;
 mod log;
 mod log_options;
 mod meta;
+mod middleware;
 mod moves;
 mod network;
 mod node;
@@ -109,6 +110,7 @@ pub use load_report::{CanaryCounts, FaultCounts, LoadReport, RequestCounts, Requ
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
 pub use meta::{Labels, Meta, Timestamp, Version};
+pub use middleware::{ForwardAuth, HostPause, Middleware, RateLimit, Redirect, TaskTls};
 pub use moves::{
     Move, MoveAssignment, MovePhase, MoveProgress, MoveReport, MoveReports, MoveRequest, MoveSubject, MoveView,
 };

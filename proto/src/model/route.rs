@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use shoal_collections::SortedSet;
 use shoal_syntax::label::{self, LabelError, ROUTE};
 
-use super::{Cidr, Labels};
+use super::{Cidr, Labels, Middleware};
 
 /// The domains in which no public CA signs names.
 pub const PRIVATE_DOMAINS: [&str; 8] =
@@ -47,6 +47,8 @@ pub struct RouteSpec {
     pub sticky: bool,
     /// Whether the proxy speaks HTTP/2 without TLS to the tasks.
     pub h2c: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub middleware: Option<Box<Middleware>>,
 }
 
 /// The swarm's settings for the proxy that serves the routes.
@@ -140,6 +142,7 @@ impl RouteSpec {
             max_body: label::size(labels, label::ROUTE_MAX_BODY)?,
             sticky: label::boolean(labels, label::ROUTE_STICKY)?.unwrap_or(false),
             h2c: label::boolean(labels, label::ROUTE_H2C)?.unwrap_or(false),
+            middleware: None,
         };
         // Last, so that a stored unknown option, which admission excuses, does not hide a new invalid value.
         label::check_known(labels, "shoal.route.")?;

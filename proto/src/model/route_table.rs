@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use shoal_collections::SortedMap;
 
-use super::{NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
+use super::{HostPause, NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
 
 /// It is empty unless a route exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,6 +46,18 @@ pub struct ServiceRecord {
     /// Requests wait for a task to be started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_sleep: bool,
+    /// Replaces `spec` for the routes that have options of their own or the swarm's defaults. Each lists its routes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<Arc<RouteSpec>>,
+    /// The htpasswd files that only `overrides` name. If one is missing, nobody is admitted.
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub secrets: SortedMap<String, SensitiveBytes>,
+    /// The error pages and the tasks' roots, by the names in the options.
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub configs: SortedMap<String, String>,
+    /// The services for forward authentication, by the names in the options. If one is missing, nobody is admitted.
+    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    pub auth_services: SortedMap<String, ServiceId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +85,8 @@ pub struct HostRecord {
     pub pem: SensitiveBytes,
     /// The ACME account's thumbprint while a certificate is being obtained. It answers any HTTP-01 token.
     pub thumbprint: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<HostPause>,
 }
 
 impl RouteTable {

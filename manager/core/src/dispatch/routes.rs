@@ -146,6 +146,7 @@ fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) 
         canary,
         is_measured: service.autoscale().is_some_and(|settings| settings.needs_proxy()),
         can_sleep: service.can_sleep(),
+        ..ServiceRecord::default()
     })))
 }
 
@@ -164,7 +165,7 @@ fn host_record(tables: &Tables, host: &str) -> Option<RouteRecord> {
         (None, Some(issued)) => format!("{}\n{}", issued.public, issued.private.0),
         (None, None) => String::new(),
     };
-    let mut record = HostRecord { pem: pem.into_bytes().into(), thumbprint: None };
+    let mut record = HostRecord { pem: pem.into_bytes().into(), ..HostRecord::default() };
     if let CertificateSource::Acme(Some(acme)) = source
         && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0)
     {

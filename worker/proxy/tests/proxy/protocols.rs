@@ -33,8 +33,10 @@ where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
 {
     let new = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-    let record =
-        HostRecord { pem: (new.signing_key.serialize_pem() + &new.cert.pem()).into_bytes().into(), thumbprint: None };
+    let record = HostRecord {
+        pem: (new.signing_key.serialize_pem() + &new.cert.pem()).into_bytes().into(),
+        ..HostRecord::default()
+    };
     proxy.set(RouteKey::Host("shop.test".to_owned()), RouteRecord::Host(Arc::new(record))).await;
     let mut roots = RootCertStore::empty();
     roots.add(new.cert.der().clone()).unwrap();

@@ -1,0 +1,76 @@
+//! What the proxy does with a route's requests and responses besides forwarding them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The route options of format version 16. A route that uses none has no `Middleware`, and pays nothing for them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Middleware {
+    /// Names are in lower case. An empty value removes the header.
+    pub request_headers: Vec<(String, String)>,
+    /// Like `request_headers`. They apply to the proxy's own responses too.
+    pub response_headers: Vec<(String, String)>,
+    pub security_headers: bool,
+    pub forward_auth: Option<ForwardAuth>,
+    /// Removed from every request, and copied from the answer to `forward_auth`. In lower case.
+    pub identity_headers: Vec<String>,
+    pub redirect_to: Option<Redirect>,
+    /// Replaces the route's path, and has no final slash. It overrides `strip_prefix`.
+    pub replace_prefix: Option<String>,
+    pub compress: bool,
+    pub rate_limit: Option<RateLimit>,
+    /// How long a request may carry no data.
+    pub timeout: Option<Duration>,
+    /// The name of the config that replaces the proxy's own pages.
+    pub error_page: Option<String>,
+    pub task_tls: Option<TaskTls>,
+}
+
+/// The service that decides whether a request is admitted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardAuth {
+    /// As the label names it.
+    pub service: String,
+    /// The port of one of that service's routes.
+    pub port: u16,
+    /// The path and the query.
+    pub target: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Redirect {
+    pub status: u16,
+    /// A URL, or a path on the same host. It has no final slash if `keeps_path` is set.
+    pub location: String,
+    /// Whether the part of the request's path after the route's is appended.
+    pub keeps_path: bool,
+}
+
+/// A token bucket for each client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RateLimit {
+    pub requests: u32,
+    pub period: Duration,
+    pub burst: u32,
+}
+
+/// How the proxy checks the certificates of tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskTls {
+    Unverified,
+    /// `ca` is the name of the config that has the roots.
+    Verified {
+        name: String,
+        ca: String,
+    },
+}
+
+/// What a paused host does with its requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPause {
+    /// How long a request waits for the end of the pause before it gets the maintenance page.
+    pub hold: Duration,
+    /// Text for that page.
+    pub message: String,
+}
