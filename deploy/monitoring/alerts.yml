@@ -134,6 +134,12 @@ groups:
           summary: The swarm's floating command fails.
           description: *status
 
+      - alert: ShoalAddressRecordsStale
+        expr: shoal:problem{rule="address_records_stale"}
+        annotations:
+          summary: The address records in DNS are not being updated.
+          description: *status
+
       - alert: ShoalNoRunningTask
         expr: shoal:problem{rule="no_running_task"}
         annotations:

@@ -47,6 +47,7 @@ tests:
       - {series: 'shoal_problem{rule="mixed_versions", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="floating_address_down", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="floating_command_failing", name="swarm"}', values: '1'}
+      - {series: 'shoal_problem{rule="address_records_stale", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="channel_failing", name="ops"}', values: '1'}
       - {series: 'shoal_problem{rule="no_running_task", name="web", service="web"}', values: '1'}
       - {series: 'shoal_problem{rule="crash_loop", name="web", service="web"}', values: '1'}
@@ -105,6 +106,10 @@ tests:
         exp_alerts:
           - exp_labels: {rule: floating_command_failing, name: swarm}
             exp_annotations: {summary: "The swarm's floating command fails.", description: *status}
+      - alertname: ShoalAddressRecordsStale
+        exp_alerts:
+          - exp_labels: {rule: address_records_stale, name: swarm}
+            exp_annotations: {summary: "The address records in DNS are not being updated.", description: *status}
       - alertname: ShoalChannelFailing
         exp_alerts:
           - exp_labels: {rule: channel_failing, name: ops}

@@ -64,7 +64,7 @@ pub use assignment::{
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
 pub use autoscale::{AutoscaleSettings, Scale};
 pub use canary::{Canary, CanaryDeadlines, CanaryStage, Share};
-pub use certificate::{AcmeOrder, Certificate, CertificateSubject, Issued, SelfTest};
+pub use certificate::{AcmeOrder, Certificate, CertificateSubject, ChallengeRecord, Issued, SelfTest};
 pub use cidr::{Cidr, CidrError, address_tail};
 pub use cluster::{
     CaConfig, Cluster, ClusterSpec, ExternalCa, JoinTokens, NextRootCa, RaftConfig, RootCa, RootChange, Rotation,

@@ -28,6 +28,19 @@ pub struct Certificate {
     /// How the leader's last test of the challenge ended. An older manager drops it, and only waits longer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub self_test: Option<SelfTest>,
+    /// It is stored before the provider is asked to add it, and until the provider has removed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub challenge_record: Option<ChallengeRecord>,
+}
+
+/// The TXT record of a DNS-01 challenge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChallengeRecord {
+    /// The end of the chain of CNAMEs, without a final dot.
+    pub name: String,
+    pub value: String,
+    /// Its removal is not tried before this time.
+    pub remove_at: Timestamp,
 }
 
 /// How far the leader gets when it fetches a host's challenge as the CA would.
@@ -82,6 +95,7 @@ impl Certificate {
             ordered_at: Vec::new(),
             error: String::new(),
             self_test: None,
+            challenge_record: None,
         }
     }
 }

@@ -37,7 +37,10 @@ pub struct FloatingStatus {
     pub serving: Vec<FloatingNode>,
     /// `None` if the swarm has no command.
     pub command: Option<FloatingCommandStatus>,
-    /// No node holds an address, and the command does not run.
+    /// The updates of address records. `None` if the swarm publishes none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records: Option<FloatingCommandStatus>,
+    /// No node holds an address, the command does not run, and no address record is changed.
     pub is_paused: bool,
 }
 

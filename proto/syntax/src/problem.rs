@@ -44,6 +44,7 @@ pub enum Rule {
     RouteCertificateExpiring,
     FloatingAddressDown,
     FloatingCommandFailing,
+    AddressRecordsStale,
     ChannelFailing,
     /// A service or a stack got a new spec.
     Release,

@@ -221,6 +221,7 @@ impl Controller {
             addresses: settings.addresses.iter().map(view).collect(),
             serving: self.serving(tables, contact).into_iter().filter_map(describe).collect(),
             command: settings.command.map(|_| self.command.status()),
+            records: None,
             is_paused: settings.is_paused,
         }
     }

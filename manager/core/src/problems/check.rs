@@ -75,6 +75,7 @@ fn defaults(rule: Rule) -> (Severity, u64) {
             (Critical, 1)
         }
         Rule::FloatingAddressDown | Rule::FloatingCommandFailing => (Critical, 1),
+        Rule::AddressRecordsStale => (Critical, 2),
         Rule::ProxyDown | Rule::DataCopyProblem => (Critical, 2),
         Rule::RouteCertificateExpiring => (Critical, 5),
         Rule::CrashLoop | Rule::JobFailed | Rule::ReleaseFailed | Rule::UpdateStuck | Rule::Failover => (Warning, 0),

@@ -229,6 +229,8 @@ table! {
     DNS_PROVIDERS = "shoal.dns.providers", [Swarm], User, Refused, 16/1, List("`DOMAIN=SECRET`");
     /// Keeps their address records pointed at the nodes that serve routes.
     DNS_PUBLISH = "shoal.dns.publish", [Swarm], User, Refused, 16/1, List("host names");
+    /// What those records have for the node. Default: its advertised address, unless that is private.
+    PUBLIC_ADDRESS = "shoal.public-address", [Node], User, Refused, 1/1, List("IP addresses");
     /// Where routes are served without TLS. Default: 80.
     PROXY_HTTP_PORT = "shoal.proxy.http-port", [Swarm], User, Refused, 8/1, Port;
     /// Where routes are served with TLS. Default: 443.
@@ -243,7 +245,7 @@ table! {
     FLOATING_ADDRESSES = "shoal.floating.addresses", [Swarm], User, Refused, 15/1, List("IP addresses");
     /// Runs on the leader whenever a holder or the set of serving nodes changes.
     FLOATING_COMMAND = "shoal.floating.command", [Swarm], User, Refused, 15/1, COMMAND;
-    /// Releases those addresses and stops that command. Restoring a backup sets it.
+    /// Releases those addresses, and stops that command and `shoal.dns.publish`. Restoring a backup sets it.
     FLOATING_PAUSED = "shoal.floating.paused", [Swarm], User, Refused, 15/1, Boolean;
     /// Encrypts new overlay networks, unless they say otherwise.
     ENCRYPT_NETWORKS = "shoal.encrypt-networks", [Swarm], User, Refused, 15/1, Boolean;

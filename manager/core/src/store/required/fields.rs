@@ -121,7 +121,7 @@ checked_fields! {
     ReleaseFailure { service, task, reason }
     Certificate {
         id, meta, subject, issuer, issued, order, renew_at, check_at, retry_at, refusals, outages, ordered_at, error,
-        self_test
+        self_test, challenge_record
     }
     Issued { public, private, not_after }
     AcmeOrder { url, key }
