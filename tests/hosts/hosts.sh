@@ -16,11 +16,11 @@ fail() {
 
 usage() {
     cat >&2 <<USAGE
-Usage: $0 up [--sudo-password] [--vm] COUNT    start host1 to hostCOUNT, at most 99
-       $0 exec HOST|laptop COMMAND...          run a command as root
+Usage: $0 up [--sudo-password] [--docker] [--vm] COUNT    start host1 to hostCOUNT, at most 99
+       $0 exec HOST|laptop COMMAND...                     run a command as root
        $0 power-off HOST
        $0 power-on HOST
-       $0 down                                 stop and delete everything
+       $0 down                                            stop and delete everything
 USAGE
     exit 2
 }
@@ -88,7 +88,8 @@ create_namespace_host() {
     install -D "$here/systemctl" "$upper/usr/bin/systemctl"
     install -D "$here/init" "$upper/init"
     # The volumes and layers of containers cannot be on an overlay.
-    mkdir "$state/$1/data"
+    mkdir -p "$state/$1/data/shoal"
+    if [ -e "$state/debian/usr/sbin/dockerd" ]; then mkdir "$state/$1/data/docker"; fi
     for hierarchy in $(hierarchies); do
         for group in "$name" "$name/$1" "$name/$1/init"; do
             group=$hierarchy/$group
@@ -125,10 +126,9 @@ join_cgroup() { for hierarchy in $(hierarchies); do echo "$BASHPID" >"$hierarchy
 
 # Runs as the first process of a host's new namespaces. Replaces the root, and starts init.
 boot() {
-    local root=$state/$1/root type target options
+    local root=$state/$1/root data type target options
     mount_root "$1"
-    mkdir -p "$root/var/lib/shoal"
-    mount --bind "$state/$1/data" "$root/var/lib/shoal"
+    for data in "$state/$1"/data/*; do mount --mkdir --bind "$data" "$root/var/lib/${data##*/}"; done
     mount -t proc proc "$root/proc"
     mount -t sysfs sysfs "$root/sys"
     mount -t tmpfs -o mode=755 run "$root/run"
@@ -194,10 +194,11 @@ wait_for_ssh() {
 }
 
 up() {
-    local sudo_tag=NOPASSWD: create=create_namespace_host hosts host
+    local sudo_tag=NOPASSWD: create=create_namespace_host root_options=() hosts host
     while [ $# -gt 1 ]; do
         case $1 in
         --sudo-password) sudo_tag= ;;
+        --docker) root_options=(--docker) ;;
         --vm) create=create_vm ;;
         *) usage ;;
         esac
@@ -209,7 +210,7 @@ up() {
     mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove it with: SHOAL_HOSTS=$name $0 down"
     trap down EXIT
     umask 022
-    debian=$("$here/../scripts/debian-root.sh")
+    debian=$("$here/../scripts/debian-root.sh" "${root_options[@]}")
     ln -s "$debian" "$state/debian"
     ip netns add "$name-switch"
     ip -n "$name-switch" link add br0 up type bridge mcast_snooping 0

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the root file system of a Debian 12 server for tests/packaged-host and tests/hosts, and prints its directory.
 # As root. It is kept in SHOAL_DEBIAN_ROOT or target/debian-root; delete it after a change of this script.
+# Usage: tests/scripts/debian-root.sh [--docker]. The option prints a copy that also has Debian's docker.io.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=${SHOAL_DEBIAN_ROOT:-$PWD/target/debian-root}
@@ -23,5 +24,18 @@ if [ ! -d "$root" ]; then
         --customize-hook='echo admin:sesame | chroot "$1" chpasswd' \
         bookworm "$root.new" >&2
     mv "$root.new" "$root"
+fi
+if [ "${1:-}" = --docker ]; then
+    if [ ! -d "$root-docker" ]; then
+        rm -rf --one-file-system "$root.new"
+        cp -a "$root" "$root.new"
+        cp /etc/resolv.conf "$root.new/etc"
+        chroot "$root.new" sh -ec 'apt-get update -qq
+            DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends docker.io
+            apt-get clean
+            usermod -aG docker admin' >&2
+        mv "$root.new" "$root-docker"
+    fi
+    root+=-docker
 fi
 echo "$root"
