@@ -257,6 +257,8 @@ table! {
     CONFINED = "shoal.confined", [Service], Shoal, Allowed, 1/10, Text("`true`, and the allowed volumes");
     /// On a volume that stands for an anonymous one. It takes over the anonymous volume of the task before.
     ANONYMOUS = "shoal.anonymous", [Volume], Shoal, Allowed, 13/13, Boolean;
+    /// On a job that had completed before `migrate start` moved it. It stays stopped until its task spec changes.
+    COMPLETED = "shoal.completed", [Service], Shoal, Allowed, 1/1, Boolean;
     /// On a swarm that `swarm create` has made, so that a second run recognizes it.
     CREATED_WITH = "shoal.created-with", [Swarm], Shoal, Refused, 1/1, List("host names");
     /// On a network that `shoal up` has created: the optional settings that came from the file.
@@ -271,12 +273,16 @@ table! {
     JOINED_TASKS = "shoal.joined-tasks", [Container], Shoal, Refused, 1/1, List("`SERVICE=TASK`");
     /// On a node that is about to reboot. Its tasks without local data move away, and the others wait for it.
     MAINTENANCE = "shoal.maintenance", [Node], Shoal, Refused, 15/1, Boolean;
+    /// On a volume that `migrate` has created, and may overwrite.
+    MIGRATED_WITH = "shoal.migrated-with", [Volume], Shoal, Allowed, 1/1, Text("a group's name");
     /// On the job of a `pre_start` step or of `service run`. You cannot set it.
     ONE_OFF_OF = "shoal.one-off-of", [Service], Shoal, Allowed, 1/1, Text("a service's name");
     /// On a service, so that a change of its `pre_start` steps runs them again.
     PRE_START = "shoal.pre-start", [Service], Shoal, Allowed, 1/1, Text("a digest");
     /// On a node that `node reboot` has yet to finish.
     REBOOT_FROM = "shoal.reboot-from", [Node], Shoal, Refused, 1/1, Text("its boot ID before the reboot");
+    /// On a service that `migrate` has moved: the nodes that have its data.
+    SLOTS_ON = "shoal.slots-on", [Service], Shoal, Allowed, 16/1, List("`SLOT=NODE_ID`");
     /// On a node that `swarm create` or `node add` has set up.
     SSH = "shoal.ssh", [Node], Shoal, Refused, 1/1, Text("its destination for `ssh`");
     /// On an earlier version of a rotated secret or config. You cannot set or change it.
