@@ -43,9 +43,11 @@ mod problem;
 mod protection;
 mod release;
 mod route;
+mod route_options;
 mod route_table;
 mod secret_config;
 mod service;
+mod service_routes;
 mod task;
 mod traffic_split;
 mod traffic_stats;
@@ -132,7 +134,9 @@ pub use release::{
     Condition, EntryStage, OneOff, Release, ReleaseFailure, ReleasePolicy, ReleaseTarget, RevisionEntry,
     RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,
 };
-pub use route::{PRIVATE_DOMAINS, ProxySettings, Route, RouteSpec, normalize_path};
+pub use route::{
+    PRIVATE_DOMAINS, PausedHost, ProxySettings, Route, RouteSpec, SwarmRoutes, is_host_name, normalize_path,
+};
 pub use route_table::{
     CanaryRoute, HostRecord, RouteBackend, RouteDiff, RouteKey, RouteRecord, RouteTable, ServiceRecord,
 };
@@ -146,6 +150,7 @@ pub use service::{
     RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, TaskSpec, UpdateCause, UpdateConfig,
     UpdateOrder, UpdateState, UpdateStatus, VirtualIp,
 };
+pub use service_routes::ServiceRoutes;
 pub use shoal_syntax::label::{
     ANONYMOUS, AT_MOST_ONE, AUTOSCALE, CANARY, CONFINED, DEPENDS_ON, FAILOVER_AFTER, HOME, HOME_PATHS_ON, HOME_PREFER,
     NAMESPACES, NODE_GRACE_PERIOD, ONE_OFF_OF, PRE_START, REBALANCE, RESCHEDULE_AFTER, ROUTE, SCHEDULE,

@@ -16,6 +16,7 @@ mod namespaces;
 mod network;
 mod node;
 mod ports;
+mod route_objects;
 mod routes;
 mod secret_config;
 mod secret_refs;
@@ -35,6 +36,8 @@ pub use image_watch::watch_interval;
 pub(crate) use namespaces::check_namespaces;
 pub(crate) use network::{admit_network, check_network_removal};
 pub(crate) use node::{check_at_most_one_tasks, check_node_removal, check_node_update};
+pub(crate) use route_objects::check_sign_in_services;
+pub(crate) use routes::admit_route_defaults;
 pub(crate) use secret_config::{
     SecretOrConfigChange, check_secret_or_config, check_secret_or_config_change, check_secret_or_config_removal,
     check_secret_or_config_size, is_unused_old_version,

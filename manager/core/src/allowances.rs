@@ -7,7 +7,7 @@ pub(crate) mod ownership;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use shoal_proto::model::{CONFINED, Confinement, MountKind, ServiceSpec, TaskSpec};
+use shoal_proto::model::{CONFINED, Confinement, MountKind, Route, ServiceSpec, TaskSpec};
 use shoal_syntax::access::{Allowance, Allowances};
 
 use crate::store::{PendingState, Tables};
@@ -20,7 +20,9 @@ pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &
                 .parse()
                 .is_ok_and(|port| allowed.iter().filter_map(|text| ports(text)).any(|range| range.contains(&port))),
             Allowance::Host => {
-                allowed.iter().filter_map(|host| host.strip_prefix('*')).any(|domain| value.ends_with(domain))
+                let mut domains = allowed.iter().filter_map(|host| host.strip_prefix('*'));
+                // The catch-all allows only itself.
+                domains.any(|domain| !domain.is_empty() && value.ends_with(domain))
             }
             _ => false,
         }
@@ -38,6 +40,7 @@ pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Resu
         };
         let (is_valid, example) = match kind {
             Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
+            Allowance::Host if value == Route::CATCH_ALL => continue,
             Allowance::Host => (
                 is_name(value.trim_start_matches("*."))
                     && !value.contains(|it: char| it.is_uppercase() || ":/".contains(it)),
@@ -51,6 +54,7 @@ pub(crate) fn check_allowances(tables: &Tables, allowances: &Allowances) -> Resu
             Allowance::Capability => (is_name(value) && *value == capability(value), "a name such as NET_ADMIN"),
             Allowance::Alias | Allowance::Backup => (!value.is_empty(), "the value that the stack file has"),
             Allowance::Config
+            | Allowance::ForwardAuth
             | Allowance::LogDriver
             | Allowance::Network
             | Allowance::Resource

@@ -3,6 +3,7 @@
 mod delete_retry;
 mod homes;
 mod read;
+mod route_pauses;
 mod volume_records;
 mod volumes;
 mod write;

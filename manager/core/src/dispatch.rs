@@ -18,8 +18,8 @@ use std::sync::Arc;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, SecretOrConfigId, Service, ServiceId, Task,
-    TaskId, Timestamp, Volume, VolumeRecord,
+    NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, RouteSpec, SecretOrConfigId, Service, ServiceId,
+    Task, TaskId, Timestamp, Volume, VolumeRecord,
 };
 
 use crate::output::CloseReason;
@@ -310,7 +310,9 @@ impl Dispatcher {
         let networks: SortedSet<NetworkId> =
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
         let [before, after] = versions.map(|service| {
-            let route = service.and_then(|service| Some((service.spec.labels.get(ROUTE)?, update_state(service))));
+            let routed = service.filter(|service| service.spec.labels.contains_key(ROUTE));
+            // An option can decide whether a route's port is checked.
+            let route = routed.map(|it| (Vec::from_iter(RouteSpec::labels(&it.spec.labels)), update_state(it)));
             // A service with a home shares the standby copy of its group.
             (service.is_some_and(assignments::needs_task_samples), route, service.is_some_and(|it| it.spec.has_home()))
         });

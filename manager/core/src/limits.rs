@@ -9,6 +9,7 @@ mod floating;
 mod moves;
 mod problems;
 mod releases;
+mod routes;
 mod traffic;
 mod volumes;
 
@@ -23,6 +24,7 @@ pub(crate) use floating::*;
 pub(crate) use moves::*;
 pub(crate) use problems::*;
 pub(crate) use releases::*;
+pub(crate) use routes::*;
 pub(crate) use traffic::*;
 pub(crate) use volumes::*;
 

@@ -3,21 +3,25 @@
 
 pub mod certificates;
 mod leaf;
+mod references;
 mod status;
 
 use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    CertificateSubject, Issued, Labels, Node, PRIVATE_DOMAINS, ProxySettings, STACK_LABEL, SecretOrConfig,
+    CertificateSubject, Issued, Labels, Node, NodeState, PRIVATE_DOMAINS, ProxySettings, STACK_LABEL, SecretOrConfig,
     SecretOrConfigKind, ServiceSpec,
 };
 use shoal_syntax::label::{ACME_CA, ACME_DIRECTORY, ACME_EMAIL, VERSION_OF};
 
 use crate::constraint::satisfies_all;
+use crate::names::{display_name, name_list};
 use crate::store::Tables;
 
 pub use leaf::Leaf;
+pub use references::sign_in_service;
+pub(crate) use references::{Content, default_error_page, named_contents, named_object, named_service};
 pub use status::{CertificateStatus, certificate_status};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -85,7 +89,7 @@ pub enum CertificateSource<'a> {
 pub fn certificate_source<'a>(tables: &'a Tables, host: &str) -> Option<CertificateSource<'a>> {
     let mut has_tls = false;
     for (service, routes, is_tls) in tables.host_services(host) {
-        if is_tls && let Some(name) = &routes.certificate {
+        if is_tls && let Some(name) = routes.certificate(host) {
             return Some(CertificateSource::Secret(secret(tables, &service.spec, name)));
         }
         has_tls |= is_tls;
@@ -124,8 +128,7 @@ pub(crate) fn fitting_version<'a>(
 
 /// Finds the secret that a label names. In a stack, the stack's own comes first.
 pub(crate) fn secret<'a>(tables: &'a Tables, service: &ServiceSpec, name: &str) -> Option<&'a Arc<SecretOrConfig>> {
-    let named = |name: &str| tables.secret_or_config_named(SecretOrConfigKind::Secret, name);
-    service.stack().and_then(|stack| named(&format!("{stack}_{name}"))).or_else(|| named(name))
+    named_object(tables, service, SecretOrConfigKind::Secret, name)
 }
 
 /// Returns the swarm's settings for the proxy, or the defaults if its labels are invalid.
@@ -138,6 +141,25 @@ pub fn settings(tables: &Tables) -> ProxySettings {
 #[must_use]
 pub fn is_selected(settings: &ProxySettings, node: &Node) -> bool {
     satisfies_all(&settings.nodes, node)
+}
+
+/// Checks that no node which serves routes is too old for middleware and pauses.
+///
+/// # Errors
+/// Fails with a message that names those nodes. `what` is the feature that is in use.
+pub fn check_serving_nodes(tables: &Tables, what: &str) -> Result<(), String> {
+    let settings = settings(tables);
+    let is_old = |node: &Node| (PROXY_VERSION..FormatVersion::V16).contains(&node.description.format_version);
+    let serves = |node: &Node| node.status.state != NodeState::Down && is_selected(&settings, node);
+    let names: Vec<String> =
+        tables.nodes().filter(|node| is_old(node) && serves(node)).map(|node| display_name(node)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "nodes before format version 16 refuse all requests for a service with {what}: upgrade {}, or choose other nodes with `shoal swarm update --proxy-nodes`",
+        name_list(names)
+    ))
 }
 
 /// The first format version whose nodes have a proxy.

@@ -26,6 +26,7 @@ fn snapshot() -> StoreSnapshot {
         has_volume_records: false,
         user_ca: None,
         restored_at: None,
+        routes: Default::default(),
     });
     pending_state.prepare();
     StoreSnapshot::new(pending_state.tables(), Vec::new(), Vec::new())

@@ -43,6 +43,8 @@ pub struct Cluster {
     /// When a swarm that makes backups or has channels was last restored. The original may still run, with the same ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_at: Option<super::Timestamp>,
+    #[serde(default, skip_serializing_if = "super::SwarmRoutes::is_empty")]
+    pub routes: super::SwarmRoutes,
 }
 
 /// Swarm settings. Zero values in an update request are stored as zero, not replaced by defaults.

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AccessRequest, AlertChannel, AlertRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec,
-    CronStatus, CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, MoveRequest, MoveView,
-    Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProblemView, ProtectionRequest, ProtectionView,
-    Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
-    SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival, Task, TaskEndpoint,
-    TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView,
-    VolumeSpec, WhatIf,
+    CronStatus, CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostPause, HostVerification, MoveRequest,
+    MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProblemView, ProtectionRequest,
+    ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
+    SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival,
+    Task, TaskEndpoint, TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId, VolumeOperation,
+    VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -167,6 +167,9 @@ pub enum ControlRequest {
     Alert { request: Box<AlertRequest> },
     /// Reply: `Floating`.
     GetFloating,
+    /// Pauses a host's routes, or resumes them without `pause`. Waits until the nodes have applied it, or until a
+    /// timeout. Reply: `Done` or `Lagging`.
+    PauseHost { host: String, pause: Option<HostPause> },
 }
 
 /// Selects the spec that an update applies.

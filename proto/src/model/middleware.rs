@@ -22,9 +22,17 @@ pub struct Middleware {
     pub rate_limit: Option<RateLimit>,
     /// How long a request may carry no data.
     pub timeout: Option<Duration>,
-    /// The name of the config that replaces the proxy's own pages.
+    /// The name of the config that replaces the proxy's own pages. It is empty for the page in `ProxySettings`.
     pub error_page: Option<String>,
     pub task_tls: Option<TaskTls>,
+}
+
+impl Middleware {
+    /// Returns whether a proxy that ignores all of it still lets nothing through that it should not.
+    #[must_use]
+    pub fn is_optional(&self) -> bool {
+        Self { compress: false, timeout: None, error_page: None, ..self.clone() } == Self::default()
+    }
 }
 
 /// The service that decides whether a request is admitted.

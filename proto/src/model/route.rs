@@ -5,10 +5,10 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
+use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, LabelError, ROUTE};
 
-use super::{Cidr, Labels, Middleware};
+use super::{Cidr, HostPause, Labels, LogDriver, Middleware};
 
 /// The domains in which no public CA signs names.
 pub const PRIVATE_DOMAINS: [&str; 8] =
@@ -17,7 +17,7 @@ pub const PRIVATE_DOMAINS: [&str; 8] =
 /// A host and a path prefix whose HTTP requests the proxy sends to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The host name, in lower case. A leading `*.` stands for one DNS label.
+    /// The host name, in lower case. A leading `*.` stands for one DNS label. See also [`Route::CATCH_ALL`].
     pub host: String,
     /// The path prefix, without a final slash. It is empty for the whole host.
     pub path: String,
@@ -27,7 +27,7 @@ pub struct Route {
     pub is_tls: bool,
 }
 
-/// The routes of one service, and the options that apply to all of them.
+/// Routes of one service, and the options that apply to all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteSpec {
     pub routes: Vec<Route>,
@@ -62,10 +62,42 @@ pub struct ProxySettings {
     pub trusted: Vec<Cidr>,
     /// Whether the trusted load balancers state that address with the PROXY protocol, instead of in headers.
     pub proxy_protocol: bool,
+    /// The HTML of the swarm's default error page. It is sent once, instead of with every service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_page: Option<String>,
+    /// The swarm's default log driver, whose limits apply to the access log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_driver: Option<LogDriver>,
+}
+
+/// What the swarm stores about routes outside their services.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwarmRoutes {
+    /// The swarm's labels that are in effect as defaults of options. Those that an earlier release stored without a
+    /// check, and ignored, are not among them.
+    pub defaults: Labels,
+    pub pauses: SortedMap<String, PausedHost>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PausedHost {
+    /// The stack that had the host. The pause outlasts its routes, but does not affect another stack's.
+    pub stack: Option<String>,
+    pub pause: HostPause,
+}
+
+impl SwarmRoutes {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.defaults.is_empty() && self.pauses.is_empty()
+    }
 }
 
 impl Route {
-    fn parse(text: &str) -> Result<Self, &'static str> {
+    /// The host that gets the requests for all hosts without routes.
+    pub const CATCH_ALL: &str = "*";
+
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         let plain = text.strip_prefix("http://");
         let rest = plain.or(text.strip_prefix("https://")).unwrap_or(text);
         let (address, port) = rest
@@ -74,15 +106,17 @@ impl Route {
             .ok_or("write HOST[/PATH]:PORT, with the port on which the tasks listen")?;
         let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        if !is_host(host.strip_prefix("*.").unwrap_or(&host)) {
+        let is_catch_all = host == Self::CATCH_ALL;
+        if !is_catch_all && !is_host_name(host.strip_prefix("*.").unwrap_or(&host)) {
             return Err("a host name has only letters, digits, hyphens and dots; write other names in Punycode");
         }
-        if plain.is_none() && host != "localhost" && (!host.contains('.') || host.parse::<Ipv4Addr>().is_ok()) {
+        let has_domain = host.contains('.') && host.parse::<Ipv4Addr>().is_err();
+        if plain.is_none() && !has_domain && !is_catch_all && host != "localhost" {
             return Err(
                 "a certificate needs a name in a domain, such as shop.internal; or put http:// before the host",
             );
         }
-        if !path.bytes().all(|byte| is_unreserved(byte) || b"/@+=".contains(&byte)) || normalize_path(path) != path {
+        if !is_plain_path(path) {
             return Err("the path is a plain prefix such as /api, without patterns, escapes or dot segments");
         }
         Ok(Self { host, path: path.trim_end_matches('/').to_owned(), port, is_tls: plain.is_none() })
@@ -115,50 +149,26 @@ impl RouteSpec {
             .filter(|(key, _)| key.strip_prefix(ROUTE).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
     }
 
-    /// Reads the routes from a service's labels. Returns `None` if it has none. An unknown option is an error, because
-    /// it may be a misspelled restriction.
-    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
-        if !labels.contains_key(ROUTE) {
-            return Ok(None);
-        }
-        let mut routes = Vec::new();
-        let mut seen = SortedSet::new();
-        for text in label::list(labels, ROUTE)? {
-            let route = Route::parse(text).map_err(|fix| LabelError::invalid(ROUTE, text, fix))?;
-            if !seen.insert((route.host.clone(), route.path.clone())) {
-                return Err(LabelError::invalid(ROUTE, text, "list each host and path once"));
-            }
-            routes.push(route);
-        }
-        let spec = Self {
-            routes,
-            strip_prefix: label::boolean(labels, label::ROUTE_STRIP_PREFIX)?.unwrap_or(false),
-            redirect: label::exact(labels, label::ROUTE_REDIRECT, |host| {
-                is_host(host).then(|| host.to_ascii_lowercase())
-            })?,
-            basic_auth: labels.get(label::ROUTE_BASIC_AUTH).cloned(),
-            certificate: labels.get(label::ROUTE_CERTIFICATE).cloned(),
-            allow: subnets(labels, label::ROUTE_ALLOW)?,
-            max_body: label::size(labels, label::ROUTE_MAX_BODY)?,
-            sticky: label::boolean(labels, label::ROUTE_STICKY)?.unwrap_or(false),
-            h2c: label::boolean(labels, label::ROUTE_H2C)?.unwrap_or(false),
-            middleware: None,
-        };
-        // Last, so that a stored unknown option, which admission excuses, does not hide a new invalid value.
-        label::check_known(labels, "shoal.route.")?;
-        if spec.certificate.is_none()
-            && let Some(route) = spec.routes.iter().find(|route| route.is_tls && route.host.starts_with('*'))
-        {
-            let fix = "a wildcard needs your own certificate: name its secret in shoal.route.certificate";
-            return Err(LabelError::invalid(ROUTE, &route.host, fix));
-        }
-        Ok(Some(spec))
+    /// Returns whether the proxy redirects every request for one of these routes.
+    #[must_use]
+    pub fn only_redirects(&self, route: &Route) -> bool {
+        let is_other_host = |target: &String| *target != route.host && !route.host.starts_with('*');
+        self.redirect.as_ref().is_some_and(is_other_host)
+            || self.middleware.as_ref().is_some_and(|middleware| middleware.redirect_to.is_some())
     }
 }
 
 impl Default for ProxySettings {
     fn default() -> Self {
-        Self { http_port: 80, https_port: 443, nodes: Vec::new(), trusted: Vec::new(), proxy_protocol: false }
+        Self {
+            http_port: 80,
+            https_port: 443,
+            nodes: Vec::new(),
+            trusted: Vec::new(),
+            proxy_protocol: false,
+            error_page: None,
+            log_driver: None,
+        }
     }
 }
 
@@ -176,6 +186,7 @@ impl ProxySettings {
             nodes: label::list(labels, label::PROXY_NODES)?.into_iter().map(str::to_owned).collect(),
             trusted: subnets(labels, label::PROXY_TRUSTED)?,
             proxy_protocol: label::boolean(labels, label::PROXY_PROTOCOL)?.unwrap_or(false),
+            ..default
         };
         if settings.http_port == settings.https_port {
             let problem = format!("HTTP and HTTPS both have the port {}: change one of them", settings.http_port);
@@ -235,11 +246,17 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     format!("/{}", segments.join("/")).into()
 }
 
-fn is_unreserved(byte: u8) -> bool {
+pub(super) fn is_plain_path(path: &str) -> bool {
+    path.bytes().all(|byte| is_unreserved(byte) || b"/@+=".contains(&byte)) && normalize_path(path) == path
+}
+
+pub(super) fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-fn is_host(host: &str) -> bool {
+/// Returns whether the text is a DNS name of letters, digits and hyphens.
+#[must_use]
+pub fn is_host_name(host: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.trim_matches('-') == label
@@ -248,7 +265,7 @@ fn is_host(host: &str) -> bool {
     host.len() <= 253 && host.split('.').all(is_label)
 }
 
-fn subnets(labels: &Labels, key: &str) -> Result<Vec<Cidr>, LabelError> {
+pub(super) fn subnets(labels: &Labels, key: &str) -> Result<Vec<Cidr>, LabelError> {
     let parse = |text: &str| {
         let subnet = text.parse().map(Cidr::host).or_else(|_| text.parse());
         subnet.map_err(|_| LabelError::invalid(key, text, "list addresses or subnets, such as 10.0.0.0/8,fd00::1"))
@@ -259,48 +276,6 @@ fn subnets(labels: &Labels, key: &str) -> Result<Vec<Cidr>, LabelError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn parse(routes: &str, options: &[(&str, &str)]) -> Result<RouteSpec, String> {
-        let labels = options.iter().map(|(key, value)| (format!("{ROUTE}.{key}"), (*value).to_owned()));
-        Ok(RouteSpec::from_labels(&labels.chain([(ROUTE.to_owned(), routes.to_owned())]).collect())?.unwrap())
-    }
-
-    #[test]
-    fn routes_are_normalized_and_match_whole_segments() {
-        let routes = parse("Shop.Example.com./api/:8080,\n http://*.lan:80,", &[]).unwrap().routes;
-        assert_eq!(
-            routes.iter().map(Route::to_string).collect::<Vec<_>>(),
-            ["https://shop.example.com/api", "http://*.lan"]
-        );
-        assert_eq!(["/api", "/api/v1", "/apis", "/"].map(|path| routes[0].matches(path)), [true, true, false, false]);
-    }
-
-    #[test]
-    fn invalid_labels_name_the_fix() {
-        for (routes, fix) in [
-            ("a.com", "HOST[/PATH]:PORT"),
-            ("a.com:80/api", "HOST[/PATH]:PORT"),
-            ("a.com:0", "PORT"),
-            ("", "at least one"),
-            ("bü.de:80", "Punycode"),
-            ("a.com/a/../b:80", "plain prefix"),
-            ("a.com/*:80", "plain prefix"),
-            ("*.a.com:80", "shoal.route.certificate"),
-            ("10.0.0.1:80", "http://"),
-            ("a.com:80,A.com/:81", "once"),
-        ] {
-            assert!(parse(routes, &[]).unwrap_err().contains(fix), "{routes}");
-        }
-        for option in [
-            ("alow", "10.0.0.0/8"),
-            ("allow", ""),
-            ("allow", "10.0.0/8"),
-            ("sticky", "1"),
-            ("redirect", "a.com\r\nx: y"),
-        ] {
-            assert!(parse("a.com:80", &[option]).unwrap_err().contains(option.0));
-        }
-    }
 
     #[test]
     fn a_normalized_path_stays_as_it_is() {

@@ -46,7 +46,7 @@ pub struct ServiceRecord {
     /// Requests wait for a task to be started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_sleep: bool,
-    /// Replaces `spec` for the routes that have options of their own or the swarm's defaults. Each lists its routes.
+    /// Unless it is empty, it has all routes, grouped by their options, and `spec` only closes them on older proxies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Arc<RouteSpec>>,
     /// The htpasswd files that only `overrides` name. If one is missing, nobody is admitted.

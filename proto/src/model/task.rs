@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use shoal_collections::SortedMap;
 
 use super::{
-    Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, Route, RouteSpec, ServiceId,
-    TaskId, TaskReason, TaskSpec, Timestamp, Version, old_messages,
+    Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, Route, ServiceId,
+    ServiceRoutes, TaskId, TaskReason, TaskSpec, Timestamp, Version, old_messages,
 };
 
 /// A task in the state store.
@@ -63,10 +63,11 @@ impl Task {
         self.spec.container.mounts.iter().any(Mount::is_cluster)
     }
 
-    /// Returns the routes that its service had when the task was created.
+    /// Returns the routes that led to its service's tasks when the task was created.
     #[must_use]
     pub fn original_routes(&self) -> Vec<Route> {
-        RouteSpec::from_labels(&self.service_labels).unwrap_or_default().unwrap_or_default().routes
+        let routes = ServiceRoutes::from_labels(&self.service_labels).unwrap_or_default().unwrap_or_default();
+        routes.to_tasks().cloned().collect()
     }
 
     /// Returns the slot number shown to users. It starts at 1, or at 0 for a replicated job.

@@ -117,6 +117,7 @@ pub enum Allowance {
     Bind,
     Capability,
     Config,
+    ForwardAuth,
     Host,
     LogDriver,
     Network,

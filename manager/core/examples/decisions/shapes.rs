@@ -169,6 +169,7 @@ fn cluster() -> Cluster {
         has_volume_records: false,
         user_ca: None,
         restored_at: None,
+        routes: Default::default(),
         unlock_key: None,
     }
 }

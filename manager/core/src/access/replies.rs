@@ -129,6 +129,7 @@ fn redact_cluster(cluster: &mut Cluster) {
         join_tokens,
         unlock_key,
         user_ca,
+        routes,
         id: _,
         meta: _,
         default_address_pool: _,
@@ -145,6 +146,7 @@ fn redact_cluster(cluster: &mut Cluster) {
     *next_root = None;
     *unlock_key = None;
     *user_ca = None;
+    routes.pauses.clear();
     spec.ca.external.clear();
     if let Some(command) = spec.labels.get_mut(FLOATING_COMMAND) {
         HIDDEN.clone_into(command);

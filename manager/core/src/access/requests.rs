@@ -212,6 +212,7 @@ impl Check<'_> {
             }
             Request::Access { request } => self.access(request),
             Request::Alert { request } => self.alert(request),
+            Request::PauseHost { host, pause: _ } => self.host(host),
         }
     }
 
@@ -306,6 +307,20 @@ impl Check<'_> {
                 rollback_spec(self.tables, current, rollback)?.iter().try_for_each(|previous| self.spec(previous))
             }
         }
+    }
+
+    /// A pause is like scaling to zero. It outlasts the host's routes, and so does the right to end it.
+    fn host(&self, host: &str) -> Checked {
+        let mut stacks: Vec<_> = self.tables.host_services(host).map(|(service, ..)| service.spec.stack()).collect();
+        if stacks.is_empty() {
+            stacks.push(self.tables.paused_hosts().get(host).and_then(|paused| paused.stack.as_deref()));
+        }
+        self.unless(
+            stacks.into_iter().all(|stack| self.rights.has(Right::Operate, stack)),
+            Right::Operate,
+            "host",
+            host,
+        )
     }
 
     /// An operator can finish a restart.

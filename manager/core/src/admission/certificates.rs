@@ -1,7 +1,7 @@
 //! Checks that a supplied certificate fits each host that is to get it.
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceSpec, Timestamp};
+use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceRoutes, ServiceSpec, Timestamp};
 use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
@@ -19,8 +19,11 @@ pub(crate) fn check_certificates<'a>(
 ) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     let mut parsed = SortedMap::new();
-    for spec in specs {
-        let Ok(Some(routes)) = RouteSpec::from_labels(&spec.labels) else { continue };
+    let groups = specs.into_iter().flat_map(|spec| {
+        let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+        by_certificate(&routes).into_iter().map(move |group| (spec, group))
+    });
+    for (spec, routes) in groups {
         let Some(new) = routes.certificate.as_ref().and_then(|name| secret(after, spec, name)) else { continue };
         for host in routes.routes.iter().filter(|route| route.is_tls).map(|route| &route.host) {
             let old = supplied(before, host);
@@ -43,9 +46,21 @@ pub(crate) fn check_certificates<'a>(
     problems.into_result()
 }
 
+/// Merges the groups that name the same certificate.
+fn by_certificate(routes: &ServiceRoutes) -> Vec<RouteSpec> {
+    let mut merged: SortedMap<&String, RouteSpec> = SortedMap::new();
+    for group in &routes.groups {
+        let Some(name) = &group.certificate else { continue };
+        let entry = merged.entry(name).or_default();
+        entry.certificate = Some(name.clone());
+        entry.routes.extend_from_slice(&group.routes);
+    }
+    merged.into_values().collect()
+}
+
 /// Like [`check_certificates`], for all services in `after`.
 pub(crate) fn check_all_certificates(before: &Tables, after: &Tables, now: Timestamp) -> Result<(), ControlError> {
-    let services = after.routed_services().filter(|(_, routes)| routes.certificate.is_some());
+    let services = after.routed_services().filter(|(_, routes)| routes.has_certificates());
     check_certificates(before, after, services.map(|(service, _)| &service.spec), now)
 }
 

@@ -1,21 +1,20 @@
-//! Validation of HTTP routes, of the secrets that they name, and of the proxy's settings.
+//! Validation of HTTP routes, of the swarm's defaults for them, and of the proxy's settings.
 
 use shoal_proto::model::{
-    ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec, SecretOrConfig,
-    SecretOrConfigSpec, Service, ServiceSpec,
+    ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec,
+    SecretOrConfigKind, Service, ServiceRoutes, ServiceSpec,
 };
 use shoal_syntax::label::{self, ACME_CA, ACME_DIRECTORY, ACME_EMAIL, LabelError};
-use shoal_syntax::text;
 
 use super::Problems;
+use super::route_objects::{check_content, check_named_objects};
 use crate::constraint::Constraint;
 use crate::labels::ACME_PREFIX;
-use crate::limits::ROUTE_SECRET_BYTES;
-use crate::routes::{secret, settings};
+use crate::routes::{Content, check_serving_nodes, settings};
 use crate::store::Tables;
 
 pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
-    let routes = match RouteSpec::from_labels(&spec.labels) {
+    let routes = match ServiceRoutes::from_labels(&spec.labels) {
         Ok(routes) => routes,
         // An earlier release stored any label.
         Err(_)
@@ -57,12 +56,23 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
     problems.add_if(spec.task.networks.iter().any(|network| is_host(&network.target)), || {
         "a service on the host's network cannot have a route: use an overlay network".to_owned()
     });
-    for (name, check) in secrets_of(&routes) {
-        match secret(tables, spec, name) {
-            Some(found) => check_secret(&found.spec, check, problems),
-            None => problems.add(format!("the route's secret {name:?} was not found: create it first")),
-        }
+    check_named_objects(tables, spec, &routes, problems);
+    check_wildcards(&routes, problems);
+    if !routes.suits_older_nodes() {
+        problems.0.extend(check_serving_nodes(tables, "these route options").err());
     }
+    check_hosts(tables, spec, &routes, problems);
+}
+
+fn check_wildcards(routes: &ServiceRoutes, problems: &mut Problems) {
+    if let Some(host) = routes.wildcards_without_certificate().next() {
+        let fix = "a wildcard needs your own certificate: name its secret in shoal.route.certificate";
+        problems.add(LabelError::invalid(label::ROUTE, host, fix));
+    }
+}
+
+fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, problems: &mut Problems) {
+    let is_other = |service: &Service| service.spec.name != spec.name;
     for route in &routes.routes {
         for (other, its, _) in tables.host_services(&route.host).filter(|(other, ..)| is_other(other)) {
             let name = &other.spec.name;
@@ -89,7 +99,7 @@ const MOVE_PORTS: &str =
     "move the routes to other ports with `shoal swarm update --proxy-http-port PORT --proxy-https-port PORT`";
 
 fn routes_of(spec: &ServiceSpec) -> Vec<Route> {
-    RouteSpec::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default().routes
+    ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default().routes
 }
 
 /// Returns whether a release of the claimant's stack is about to give `holder` a spec that no longer `has` something.
@@ -126,65 +136,33 @@ fn check_ports_free(
     }
 }
 
-/// It returns the fix for a secret's content, if that is wrong.
-type ContentCheck = fn(&[u8]) -> Option<&'static str>;
-
-fn secrets_of(routes: &RouteSpec) -> impl Iterator<Item = (&String, ContentCheck)> {
-    let users: ContentCheck = |data| {
-        let text = text::decode_lossy(data);
-        let is_entry =
-            |line: &str| line.split_once(':').is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == 60);
-        let mut lines =
-            text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
-        (lines.peek().is_none() || !lines.all(is_entry))
-            .then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
-    };
-    let pem: ContentCheck = |data| {
-        let text = text::pem(data);
-        let is_whole = text.contains("-----BEGIN CERTIFICATE-----")
-            && text.contains("PRIVATE KEY-----")
-            && !text.contains("ENCRYPTED");
-        (!is_whole).then_some("it must hold the certificate chain and the unencrypted key, both in PEM")
-    };
-    routes
-        .basic_auth
-        .iter()
-        .map(move |name| (name, users))
-        .chain(routes.certificate.iter().map(move |name| (name, pem)))
-}
-
-fn check_secret(spec: &SecretOrConfigSpec, check: ContentCheck, problems: &mut Problems) {
-    let fix = if spec.data.len() > ROUTE_SECRET_BYTES {
-        Some("it can have at most 64 KiB")
-    } else {
-        check(spec.data.reveal())
-    };
-    if let Some(fix) = fix {
-        problems.add(format!("a route cannot use secret {}: {fix}", spec.name));
+/// Returns the defaults that are in effect once the swarm has these labels. A label that an earlier release stored, and
+/// ignored, stays without effect until its value changes, so that an upgrade changes no route.
+pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<Labels, ControlError> {
+    let in_effect = tables.route_defaults();
+    let stored = |key: &String| tables.cluster().and_then(|cluster| cluster.spec.labels.get(key));
+    let mut defaults = labels.clone();
+    defaults.retain(|key, value| {
+        key.starts_with(label::ROUTE_OPTION_PREFIX) && (in_effect.contains_key(key) || stored(key) != Some(value))
+    });
+    if defaults == *in_effect {
+        return Ok(defaults);
     }
-}
-
-/// Returns the services whose routes use the secret, each with the check for its content.
-pub(super) fn secret_users<'a>(
-    tables: &'a Tables,
-    object: &'a SecretOrConfig,
-) -> impl Iterator<Item = (&'a Service, ContentCheck)> {
-    let all = tables
-        .routed_services()
-        .flat_map(|(service, routes)| secrets_of(routes).map(move |(name, check)| (&**service, name, check)));
-    all.filter(|(service, name, _)| secret(tables, &service.spec, name).is_some_and(|found| found.id == object.id))
-        .map(|(service, _, check)| (service, check))
-}
-
-pub(super) fn check_new_content(
-    tables: &Tables,
-    object: &SecretOrConfig,
-    spec: &SecretOrConfigSpec,
-    problems: &mut Problems,
-) {
-    if let Some((_, check)) = secret_users(tables, object).next() {
-        check_secret(spec, check, problems);
+    let mut problems = Problems::default();
+    match ServiceRoutes::check_defaults(&defaults) {
+        Err(problem) => problems.add(problem),
+        Ok(options) if options.is_optional() => {}
+        // Removing a default must remain possible.
+        Ok(_) if defaults.iter().all(|(key, value)| in_effect.get(key) == Some(value)) => {}
+        Ok(_) => problems.0.extend(check_serving_nodes(tables, "these defaults").err()),
     }
+    if let Some(name) = defaults.get(label::ROUTE_ERROR_PAGE).filter(|name| *name != "off") {
+        match tables.secret_or_config_named(SecretOrConfigKind::Config, name) {
+            Some(page) => check_content(&page.spec, Content::ErrorPage, &mut problems),
+            None => problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, "create that config first")),
+        }
+    }
+    problems.into_result().map(|()| defaults)
 }
 
 pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {

@@ -11,7 +11,7 @@ use shoal_syntax::label::VERSION_OF;
 use super::Problems;
 use super::backups::backup_users;
 use super::certificates::is_served;
-use super::routes::{check_new_content, secret_users};
+use super::route_objects::{check_new_content, is_awaited_by_routes, route_users};
 use crate::backups::credentials;
 use crate::limits::{
     CONFIG_BYTES, DRIVER_NAME_LENGTH, SECRET_AND_CONFIG_TOTAL_BYTES, SECRET_BYTES, SECRET_OR_CONFIG_NAME_LENGTH,
@@ -113,11 +113,11 @@ pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrC
     if let Some(stack) = tables.release_that_needs(|spec| refers(&spec.task)) {
         return reject(format!("{kind} '{name}' is in use by a release of stack {stack}: wait for it to end"));
     }
-    if let Some((service, _)) = secret_users(tables, object).next() {
-        return reject(format!(
-            "secret '{name}' is in use by the routes of service {}: remove its label first",
-            service.spec.name
-        ));
+    if let Some((user, _)) = route_users(tables, object).first() {
+        return reject(format!("{kind} '{name}' is in use by the routes of {user}: remove its label first"));
+    }
+    if is_awaited_by_routes(tables, object) {
+        return reject(format!("{kind} '{name}' is in use by the routes of an update in progress: wait for it to end"));
     }
     if let Some((user, _)) = backup_users(tables, object).next() {
         return reject(format!("secret '{name}' is in use by the backups of {user}: turn them off first"));

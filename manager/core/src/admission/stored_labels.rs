@@ -2,7 +2,7 @@
 //!
 //! Every release stores the `shoal.*` labels that it does not know. A request is refused only for the problems that it adds.
 
-use shoal_proto::model::{Labels, RouteSpec, Service, ServiceSpec};
+use shoal_proto::model::{Labels, Service, ServiceRoutes, ServiceSpec};
 use shoal_syntax::label::{self, DEVICES, PRIVILEGED, SHM_SIZE};
 
 use super::Problems;
@@ -27,7 +27,7 @@ pub(super) fn check_later_labels(
     // A secret or host that an earlier spec names may be gone by now, so only its own problems are excused.
     if is_earlier_spec(tables, spec) {
         stored.extend(own_problems(spec));
-        stored.extend(RouteSpec::from_labels(&spec.labels).err().map(String::from));
+        stored.extend(ServiceRoutes::from_labels(&spec.labels).err().map(String::from));
         stored.extend(Settings::from_labels(&spec.labels).err().map(String::from));
     }
     found.retain(|problem| !stored.contains(problem));

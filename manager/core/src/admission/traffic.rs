@@ -1,7 +1,9 @@
 //! Validation of the labels for canaries and autoscaling.
 
 use shoal_collections::SortedSet;
-use shoal_proto::model::{CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceSpec, Share};
+use shoal_proto::model::{
+    CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceRoutes, ServiceSpec, Share, TaskTls,
+};
 
 use super::Problems;
 use crate::labels::backups::is_requested;
@@ -59,6 +61,13 @@ fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
     }
 }
 
+/// Returns the options that a task must be set up for.
+fn task_settings(options: &RouteSpec) -> (bool, bool, Option<&String>, Option<&TaskTls>) {
+    let middleware = options.middleware.as_deref();
+    let prefix = middleware.and_then(|it| it.replace_prefix.as_ref());
+    (options.h2c, options.strip_prefix, prefix, middleware.and_then(|it| it.task_tls.as_ref()))
+}
+
 /// Checks that the stable version still works with the routes, ports and networks of a canary's spec.
 pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
@@ -69,12 +78,17 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
         refuse(reason.to_owned());
     }
     let [old, new] =
-        [stable, spec].map(|spec| RouteSpec::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
-    if let Some(route) = new.routes.iter().find(|route| old.routes.iter().all(|known| known.port != route.port)) {
+        [stable, spec].map(|spec| ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
+    if let Some(route) = new.to_tasks().find(|route| old.to_tasks().all(|known| known.port != route.port)) {
         refuse(format!("has no route to port {}", route.port));
     }
-    if old.h2c != new.h2c || old.strip_prefix != new.strip_prefix {
-        refuse(format!("needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix"));
+    let is_changed = new.with_options().any(|(route, options)| {
+        let same = old.with_options().find(|(known, _)| known.host == route.host && known.path == route.path);
+        let known = same.or_else(|| old.with_options().find(|(known, _)| known.port == route.port));
+        known.is_some_and(|(_, known)| task_settings(known) != task_settings(options))
+    });
+    if is_changed {
+        refuse(format!("needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix, and of replace-prefix and task-tls"));
     }
     let ports: SortedSet<_> = spec.endpoint.ports.iter().collect();
     if let Some(port) = stable.endpoint.ports.iter().find(|port| !ports.contains(port)) {

@@ -94,6 +94,7 @@ impl Swarm {
             has_volume_records: true,
             user_ca: None,
             restored_at: None,
+            routes: Default::default(),
         });
         for number in 1..=3 {
             let manager = Some(ManagerStatus { raft_id: number as u64, address: String::new() });

@@ -5,14 +5,15 @@
 //! host or another stack.
 
 use shoal_proto::model::{
-    BindOptions, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount, MountKind,
-    MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges, ROUTE,
-    Resources, RouteSpec, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
-    ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
+    BindOptions, CONFINED, ContainerSpec, DEPENDS_ON, DnsConfig, EndpointSpec, HealthCheck, Labels, LogDriver, Mount,
+    MountKind, MountPropagation, NetworkAttachmentSpec, NetworkDriver, NetworkSpec, Placement, PortConfig, Privileges,
+    ROUTE, Resources, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec,
+    ServiceRoutes, ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
 };
 use shoal_syntax::access::Allowance;
 use shoal_syntax::label::{
-    self, API, BACKUP_TO, Deployer, Label, NAMESPACES, Object, PRIVILEGED, SNAPSHOT_BINDS, VERSION_OF, Value,
+    self, API, BACKUP_TO, Deployer, NAMESPACES, Object, PRIVILEGED, ROUTE_FORWARD_AUTH, SNAPSHOT_BINDS, VERSION_OF,
+    Value,
 };
 use shoal_syntax::namespaces::{Namespaces, Owner};
 
@@ -94,6 +95,7 @@ impl<'a> AllowList<'a> {
     pub(crate) fn service(&mut self, spec: &ServiceSpec) {
         let ServiceSpec { name, labels, task, endpoint, mode: _, update: _, rollback: _, given_parts: _ } = spec;
         self.service_identity(name, labels);
+        self.sign_in_name(name);
         self.refuse_if(
             name.len() > CONFINED_SERVICE_NAME_LENGTH,
             format_args!("a name of more than {CONFINED_SERVICE_NAME_LENGTH} characters"),
@@ -110,22 +112,19 @@ impl<'a> AllowList<'a> {
 
     /// Admission refuses the values that cannot be parsed.
     fn service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
-        let names_secret = |row: &Label| matches!(row.value, Value::Secret(_)) && row.deployer != Deployer::Refused;
-        match key {
-            ROUTE => {
-                for route in RouteSpec::from_labels(&spec.labels).ok().flatten().into_iter().flat_map(|it| it.routes) {
-                    self.require(Allowance::Host, &route.host);
-                }
-            }
+        let row = label::find(key).filter(|row| row.deployer != Deployer::Refused);
+        // The key of a route's option may have a selector.
+        match row.map_or(key, |row| row.key) {
+            ROUTE => self.routes(spec),
+            // `routes` has checked it. Without a route, it has no effect.
+            ROUTE_FORWARD_AUTH => {}
             SNAPSHOT_BINDS => self.replaced_data(spec),
             BACKUP_TO => self.require(Allowance::Backup, value),
-            _ if label::find(key).is_some_and(names_secret) => {
-                // Both, because the second takes over if the first is removed.
-                for name in [&format!("{}_{value}", self.stack), value] {
-                    if let Some(secret) = self.tables.secret_or_config_named(SecretOrConfigKind::Secret, name) {
-                        self.reference(secret);
-                    }
-                }
+            _ if row.is_some_and(|row| matches!(row.value, Value::Secret(_))) => {
+                self.named_object(SecretOrConfigKind::Secret, value);
+            }
+            _ if row.is_some_and(|row| matches!(row.value, Value::Config(_))) => {
+                self.named_object(SecretOrConfigKind::Config, value);
             }
             DEPENDS_ON => {
                 for (name, _) in spec.dependencies().unwrap_or_default() {
@@ -133,6 +132,46 @@ impl<'a> AllowList<'a> {
                 }
             }
             _ => self.refuse_if(!is_free(Object::Service, key), format_args!("the label {key:?}")),
+        }
+    }
+
+    fn named_object(&mut self, kind: SecretOrConfigKind, name: &str) {
+        // Both, because the second takes over if the first is removed.
+        for name in [&format!("{}_{name}", self.stack), name] {
+            if let Some(object) = self.tables.secret_or_config_named(kind, name) {
+                self.reference(object);
+            }
+        }
+    }
+
+    fn routes(&mut self, spec: &ServiceSpec) {
+        let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+        for route in &routes.routes {
+            self.require(Allowance::Host, &route.host);
+        }
+        for auth in routes.forward_auths() {
+            if self.tables.service_named(&auth.service).is_some_and(|found| !self.owns(&found.spec.labels)) {
+                self.require(Allowance::ForwardAuth, &auth.service);
+            }
+        }
+    }
+
+    /// A new service must not become the sign-in service of a route that the stack's deployers did not write.
+    fn sign_in_name(&mut self, name: &str) {
+        if self.tables.service_named(name).is_some() {
+            return;
+        }
+        let short = name.strip_prefix(self.stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
+        let is_awaited = self.tables.routed_services().any(|(user, routes)| {
+            let asks = |name: &str| routes.forward_auths().any(|auth| auth.service.eq_ignore_ascii_case(name));
+            if self.owns(&user.spec.labels) {
+                !user.spec.labels.contains_key(CONFINED) && (asks(name) || asks(short))
+            } else {
+                asks(name)
+            }
+        });
+        if is_awaited {
+            self.require(Allowance::ForwardAuth, name);
         }
     }
 

@@ -74,6 +74,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ReportVolume { .. }
         | Request::ForgetVolume { .. }
         | Request::ForgetHome { .. }
+        | Request::PauseHost { .. }
         | Request::Alert { .. }
         | Request::CreateMove { .. }
         | Request::Protect { .. }

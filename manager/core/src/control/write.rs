@@ -5,10 +5,11 @@ use shoal_proto::model::{
     NodeSpec, Role, Rotation, Version,
 };
 
-use super::{homes, volume_records, volumes};
+use super::{homes, route_pauses, volume_records, volumes};
 use crate::access::users;
 use crate::admission::{
-    check_at_most_one_tasks, check_cluster_update, check_network_removal, check_node_removal, check_node_update,
+    admit_route_defaults, check_at_most_one_tasks, check_cluster_update, check_network_removal, check_node_removal,
+    check_node_update,
 };
 use crate::lookup::{find_network, find_node_strictly, find_service};
 use crate::objects::networks::create_network;
@@ -106,16 +107,19 @@ fn apply(
             pending_state.remove(ObjectKey::Certificate(id));
             Ok(ControlReply::Done)
         }
-        ControlRequest::StartTask { reference } => {
-            let job = find_service(pending_state.tables(), &reference)?.id;
-            pending_state.change(job, |job| job.is_held &= !job.spec.is_one_off());
-            Ok(ControlReply::Done)
-        }
+        ControlRequest::StartTask { reference } => start_task(pending_state, &reference),
+        ControlRequest::PauseHost { host, pause } => route_pauses::set(pending_state, host, pause),
         read => {
             assert!(!super::is_read(&read), "write received a read request");
             Ok(ControlReply::Done)
         }
     }
+}
+
+fn start_task(pending_state: &mut PendingState, reference: &str) -> Result<ControlReply, ControlError> {
+    let job = find_service(pending_state.tables(), reference)?.id;
+    pending_state.change(job, |job| job.is_held &= !job.spec.is_one_off());
+    Ok(ControlReply::Done)
 }
 
 fn remove_network(pending_state: &mut PendingState, reference: &str) -> Result<ControlReply, ControlError> {
@@ -144,6 +148,7 @@ fn update_cluster(
     let mut cluster = Cluster::clone(cluster);
     check_version(pending_state, ObjectKey::Cluster, version)?;
     check_cluster_update(pending_state.tables(), &cluster.spec, &spec)?;
+    cluster.routes.defaults = admit_route_defaults(pending_state.tables(), &spec.labels)?;
     cluster.spec = spec;
     if let Some(token) = rotation.worker {
         cluster.join_tokens.worker = token;

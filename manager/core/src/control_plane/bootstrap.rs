@@ -36,8 +36,15 @@ impl ControlPlane {
         }
         crate::admission::check_cluster(&swarm.spec)?;
         crate::admission::check_node_description(&swarm.description)?;
+        let defaults = crate::admission::admit_route_defaults(&Tables::default(), &swarm.spec.labels)?;
         let mut pending_state = PendingState::new(Tables::default(), FIRST_INDEX, self.now);
         self.write_initial_state(&mut pending_state, swarm);
+        if !defaults.is_empty() {
+            pending_state.change_cluster(|cluster| {
+                cluster.routes.defaults = defaults;
+                cluster.format_version = FormatVersion::V16;
+            });
+        }
         pending_state.prepare();
         let tables = pending_state.tables().clone();
         let internal = |_| ControlError::new(ControlErrorKind::Internal, "failed to encode the swarm's initial state");
@@ -70,6 +77,7 @@ impl ControlPlane {
             has_volume_records: false,
             user_ca: None,
             restored_at: None,
+            routes: Default::default(),
         });
         let mut node: Node = new_node(self.config.node, Role::Manager, swarm.availability, self.now);
         node.description = swarm.description;

@@ -4,14 +4,19 @@ use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, Route, RouteBackend, RouteDiff, RouteKey,
-    RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, Share, Side, Task, TaskId,
+    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, ProxySettings, Route, RouteBackend,
+    RouteDiff, RouteKey, RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, ServiceRoutes, ServiceSpec,
+    Share, Side, Task, TaskId,
 };
 use shoal_syntax::text;
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
+use crate::limits::ROUTE_SECRET_BYTES;
 use crate::names::task_name;
-use crate::routes::{CertificateSource, certificate_source, fitting_version, is_selected, secret, settings};
+use crate::routes::{
+    CertificateSource, Content, certificate_source, default_error_page, fitting_version, is_selected, named_contents,
+    named_object, settings, sign_in_service,
+};
 use crate::store::{Change, Tables};
 
 /// The records of hosts are acknowledged as if they belonged to this service.
@@ -25,6 +30,9 @@ pub(super) struct Routes {
     /// What the current flush has changed.
     pub(super) changes: RouteDiff,
     stale_hosts: SortedSet<String>,
+    /// The services with forward authentication. Their records depend on other services.
+    protected: SortedSet<ServiceId>,
+    are_protected_stale: bool,
     /// False if any record may be stale.
     is_built: bool,
 }
@@ -37,6 +45,11 @@ impl Routes {
             self.stale_hosts.insert(host);
         } else if matches!(change, Change::Certificate(_) | Change::Cluster(_) | Change::SecretOrConfig(_)) {
             self.is_built = false;
+        } else if let Change::Service(service) = change {
+            let [before, after] = [&service.before, &service.after].map(|it| it.as_ref().map(|it| &it.spec.labels));
+            self.are_protected_stale |= before != after;
+        } else if matches!(change, Change::StackPolicy(_)) {
+            self.are_protected_stale = true;
         }
     }
 
@@ -53,28 +66,39 @@ impl Routes {
         }
         let mut services = stale_services.clone();
         if !self.is_built || !has_routes || self.table.0.is_empty() {
-            self.set(RouteKey::Settings, has_routes.then(|| RouteRecord::Settings(Arc::new(settings(tables)))));
+            self.set(RouteKey::Settings, has_routes.then(|| RouteRecord::Settings(Arc::new(settings_record(tables)))));
             services.extend(tables.routed_services().map(|(service, _)| service.id));
             hosts.extend(tables.routed_hosts().cloned());
             self.is_built = true;
         }
+        if std::mem::take(&mut self.are_protected_stale) {
+            services.extend(self.protected.iter().copied());
+        }
         for id in services {
-            let before = if let Some(RouteRecord::Service(known)) = self.table.0.get(&RouteKey::Service(id)) {
-                Some(&known.spec)
-            } else {
-                None
+            let after = service_record(tables, suspects, id);
+            let before = match self.table.0.get(&RouteKey::Service(id)) {
+                Some(RouteRecord::Service(known)) => Some(&**known),
+                _ => None,
             };
-            let after = tables.route_spec(id);
-            if before != after {
-                hosts.extend(
-                    before.into_iter().chain(after).flat_map(|spec| &spec.routes).map(|route| route.host.clone()),
-                );
+            let versions = [before, after.as_ref()];
+            let [old, new] = versions.map(|record| record.map(|record| (&record.spec, &record.overrides)));
+            if old != new {
+                let routes = versions.into_iter().flatten().flat_map(|record| &record.spec.routes);
+                hosts.extend(routes.map(|route| route.host.clone()));
             }
-            self.set(RouteKey::Service(id), service_record(tables, suspects, id));
+            if tables.route_spec(id).is_some_and(|routes| routes.forward_auths().next().is_some()) {
+                self.protected.insert(id);
+            } else {
+                self.protected.remove(&id);
+            }
+            self.set(RouteKey::Service(id), after.map(|record| RouteRecord::Service(Arc::new(record))));
         }
         for host in hosts {
-            let record = host_record(tables, &host);
-            self.set(RouteKey::Host(host), record);
+            let mut record = host_record(tables, &host);
+            if let Some(pause) = tables.host_pause(&host) {
+                record.get_or_insert_default().pause = Some(pause.clone());
+            }
+            self.set(RouteKey::Host(host), record.map(|record| RouteRecord::Host(Arc::new(record))));
         }
     }
 
@@ -114,7 +138,7 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> Sorted
 /// Keeps a task on its original port until it is known to listen on a route's new one.
 fn original_ports(tables: &Tables, task: &Task) -> SortedMap<u16, u16> {
     let ports = &task.status.ports;
-    let routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
+    let routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
     let original = |route: &Route| {
         let known = task.original_routes().into_iter().find(|it| it.host == route.host && it.path == route.path)?;
         ports.is_open(known.port).then_some((route.port, known.port))
@@ -122,14 +146,43 @@ fn original_ports(tables: &Tables, task: &Task) -> SortedMap<u16, u16> {
     routes.filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port)).filter_map(original).collect()
 }
 
-fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) -> Option<RouteRecord> {
-    let spec = tables.route_spec(id)?.clone();
+fn settings_record(tables: &Tables) -> ProxySettings {
+    let error_page = default_error_page(tables).map(|page| text::decode_lossy(page.spec.data.reveal()));
+    ProxySettings { error_page, ..settings(tables) }
+}
+
+/// Returns a record with the options and what they name. The proxy fails closed if any of that is missing.
+fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes) -> ServiceRecord {
+    let mut record = routes.record(routes.routes.iter().any(|route| tables.host_pause(&route.host).is_some()));
+    for (content, name) in named_contents(routes) {
+        let Some(object) = named_object(tables, service, content.kind(), name) else { continue };
+        let data = object.spec.data.reveal();
+        match content {
+            // The host's record has it.
+            Content::Certificate => {}
+            Content::Users if record.overrides.is_empty() => {
+                record.users = text::decode_lossy(data).into_bytes().into()
+            }
+            Content::Users => {
+                drop(record.secrets.insert(name.to_owned(), text::decode_lossy(data).into_bytes().into()))
+            }
+            // Admission has not seen a config that took over the name later.
+            Content::ErrorPage | Content::Roots if data.len() > ROUTE_SECRET_BYTES => {}
+            Content::ErrorPage => drop(record.configs.insert(name.to_owned(), text::decode_lossy(data))),
+            Content::Roots => drop(record.configs.insert(name.to_owned(), text::pem(data))),
+        }
+    }
+    for auth in routes.forward_auths() {
+        record
+            .auth_services
+            .extend(sign_in_service(tables, service, auth).map(|found| (auth.service.clone(), found.id)));
+    }
+    record
+}
+
+fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) -> Option<ServiceRecord> {
+    let routes = tables.route_spec(id)?;
     let service = tables.service(id)?;
-    let users = spec
-        .basic_auth
-        .as_ref()
-        .and_then(|name| secret(tables, &service.spec, name))
-        .map(|found| text::decode_lossy(found.spec.data.reveal()).into_bytes().into());
     let mut backends = route_backends(tables, id, Side::Stable);
     exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
     let canary = service.canary.as_ref().map(|canary| {
@@ -138,19 +191,17 @@ fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) 
         let share = if canary.stage == CanaryStage::Starting { Share::NONE } else { canary.share };
         CanaryRoute { id: canary.id, share, backends }
     });
-    Some(RouteRecord::Service(Arc::new(ServiceRecord {
+    Some(ServiceRecord {
         name: service.spec.name.clone(),
-        spec,
-        users: users.unwrap_or_default(),
         backends,
         canary,
         is_measured: service.autoscale().is_some_and(|settings| settings.needs_proxy()),
         can_sleep: service.can_sleep(),
-        ..ServiceRecord::default()
-    })))
+        ..options_record(tables, &service.spec, routes)
+    })
 }
 
-fn host_record(tables: &Tables, host: &str) -> Option<RouteRecord> {
+fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     let source = certificate_source(tables, host)?;
     let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
     let issued = stored.and_then(|stored| stored.issued.as_ref());
@@ -171,5 +222,5 @@ fn host_record(tables: &Tables, host: &str) -> Option<RouteRecord> {
     {
         record.thumbprint = acme.account(tables).map(|account| account.public.clone());
     }
-    Some(RouteRecord::Host(Arc::new(record)))
+    Some(record)
 }

@@ -29,6 +29,7 @@ pub(super) enum AwaitedChange {
     Removal,
     Ports,
     Routes,
+    Pause,
 }
 
 impl AwaitedChange {
@@ -51,6 +52,7 @@ impl AwaitedChange {
             ControlRequest::PutCertificate { certificate } if certificate.order.is_some() => {
                 Some((hosts_key(), Self::Routes))
             }
+            ControlRequest::PauseHost { .. } => Some((hosts_key(), Self::Pause)),
             _ => None,
         }
     }
@@ -64,13 +66,16 @@ impl Barrier {
     /// Builds the reply. `lagging` names the nodes that did not acknowledge.
     pub(super) fn into_reply(self, index: u64, lagging: Option<String>) -> Output {
         let warning = |done, risk| {
-            lagging.map(|names| format!("the service is {done}, but {names} did not confirm it yet: {risk}"))
+            lagging.as_ref().map(|names| format!("the service is {done}, but {names} did not confirm it yet: {risk}"))
         };
         let reply = match self.change {
             AwaitedChange::Removal => {
                 let warning = warning("removed", "connections there may still be routed to its tasks");
                 ControlReply::ServiceRemoved { warnings: Vec::from_iter(warning) }
             }
+            AwaitedChange::Pause => lagging.map_or(ControlReply::Done, |names| ControlReply::Lagging {
+                warning: format!("{names} did not confirm the change yet, and may serve the host as before"),
+            }),
             AwaitedChange::Routes => warning("updated", "the old routes may still be in effect there")
                 .map_or(ControlReply::Done, |warning| ControlReply::Lagging { warning }),
             AwaitedChange::Ports => warning("updated", "the old ports may still be in effect there")

@@ -19,7 +19,7 @@ pub(crate) const OUTAGE_DELAYS: [u64; 6] = [2, 5, 10, 30, 60, 300];
 pub(crate) const ORDERS_MAX: usize = 290;
 pub(crate) const ORDER_WINDOW: Duration = Duration::from_secs(3 * 3600);
 
-/// The size of a certificate chain or of an htpasswd file. Each is sent to every node that serves.
+/// The size of a secret or config that a route names. Each is sent to every node that serves.
 pub(crate) const ROUTE_SECRET_BYTES: usize = 64 << 10;
 
 /// How far in the future a supplied certificate's lifetime may begin, because its issuer's clock may be ahead.

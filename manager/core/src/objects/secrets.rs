@@ -28,7 +28,7 @@ fn guarding_routes(
     random: &mut Random,
     change: impl Fn(&mut PendingState, &mut Random) -> Result<ControlReply, ControlError>,
 ) -> Result<ControlReply, ControlError> {
-    if pending_state.tables().routed_services().any(|(_, routes)| routes.certificate.is_some()) {
+    if pending_state.tables().routed_services().any(|(_, routes)| routes.has_certificates()) {
         let mut copy = pending_state.fork();
         change(&mut copy, &mut random.clone())?;
         check_all_certificates(pending_state.tables(), copy.tables(), copy.now())?;

@@ -71,6 +71,7 @@ mod tests {
             has_volume_records: false,
             user_ca: None,
             restored_at: None,
+            routes: Default::default(),
         });
         for (number, issuer) in [(1, "f2"), (2, "f1")] {
             let mut node = new_node(NodeId::from_random(number), Role::Worker, Availability::Active, Timestamp(1));

@@ -101,7 +101,7 @@ pub(crate) fn route_check(tables: &Tables, task: &Task) -> Option<RouteCheck> {
     let limit = start_period.filter(|period| !period.is_zero()).unwrap_or(LISTEN_LIMIT);
     let is_running = task.status.state == TaskState::Running;
     Some(RouteCheck {
-        ports: spec.routes.iter().map(|route| route.port).collect(),
+        ports: spec.to_tasks().map(|route| route.port).collect(),
         limit: (!is_running && is_on_trial(tables, task)).then_some(limit),
         ready_pid: if is_running { task.status.pid } else { None },
     })
@@ -119,14 +119,14 @@ fn is_on_trial(tables: &Tables, task: &Task) -> bool {
 
 /// Returns whether the task's worker has found the port of one of its service's routes closed.
 pub(crate) fn has_closed_route(tables: &Tables, task: &Task) -> bool {
-    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
+    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
     routes.any(|route| task.status.ports.is_closed(route.port))
 }
 
 /// Returns whether a route has got a port that the task's worker is about to check.
 pub(crate) fn has_unchecked_route(tables: &Tables, task: &Task) -> bool {
     let checked = &task.status.ports.routed;
-    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| &spec.routes);
+    let mut routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
     let is_connected =
         task.node.and_then(|node| tables.node(node)).is_some_and(|it| it.status.state == NodeState::Ready);
     is_connected && !checked.is_empty() && routes.any(|route| !checked.contains_key(&route.port))

@@ -158,6 +158,7 @@ mod tests {
             has_volume_records: false,
             user_ca: None,
             restored_at: None,
+            routes: Default::default(),
         });
         for (number, subnet) in (1..).zip(taken) {
             pending_state.put(Network {

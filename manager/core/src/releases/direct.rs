@@ -5,14 +5,16 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AUTOSCALE, ControlError, ControlErrorKind, ControlReply, DEPENDS_ON, EntryStage, ONE_OFF_OF, RevisionEntry,
-    RevisionOrigin, Rollback, Service, ServiceId, ServiceSpec, StackRevision, Version,
+    RevisionOrigin, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, StackRevision, Version,
 };
 
 use super::canary::{UpdateKind, fail_release};
 use super::history;
 use super::services::{create_service, only_stops_or_starts, update_service};
 use crate::ObjectKey;
-use crate::admission::{check_certificates, check_dependencies, check_namespaces, is_earlier_spec};
+use crate::admission::{
+    check_certificates, check_dependencies, check_namespaces, check_sign_in_services, is_earlier_spec,
+};
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
 use crate::lookup::find_service;
 use crate::objects::{not_found, unused_id};
@@ -122,6 +124,9 @@ pub(super) fn check_labels(
     let is_stored_as_is = spec.dependencies().is_err() && is_earlier_spec(tables, spec);
     if is_changed(DEPENDS_ON) && !is_stored_as_is {
         check_dependencies(tables, spec).map_err(invalid)?;
+    }
+    if before.is_none_or(|before| RouteSpec::labels(&before.labels).ne(RouteSpec::labels(&spec.labels))) {
+        check_sign_in_services(tables, spec).map_err(invalid)?;
     }
     check_virtual_ips(tables, spec).map_err(|error| invalid(error.into()))?;
     check_namespaces(tables, spec)

@@ -3,7 +3,7 @@
 use shoal_collections::SortedMap;
 use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
-    Meta, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
+    Meta, Rollback, Service, ServiceId, ServiceRoutes, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
 use shoal_syntax::label::{SCHEDULE, STOPPED};
 
@@ -151,8 +151,8 @@ pub(super) fn update_service(
 /// Such a change is an update even if it replaces no task, so that it fails if the port is closed.
 fn adds_route_port(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let [old, new] =
-        [before, after].map(|spec| RouteSpec::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
-    new.routes.iter().any(|route| old.routes.iter().all(|known| known.port != route.port))
+        [before, after].map(|spec| ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default());
+    new.to_tasks().any(|route| old.to_tasks().all(|known| known.port != route.port))
 }
 
 /// Promotes a service's canary at the user's request.

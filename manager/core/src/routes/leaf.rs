@@ -4,7 +4,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use shoal_proto::model::Timestamp;
+use shoal_proto::model::{Route, Timestamp};
 use shoal_syntax::text;
 use x509_parser::extensions::GeneralName;
 use x509_parser::time::ASN1Time;
@@ -53,8 +53,12 @@ impl Leaf {
         Ok(Self { der, names, not_before, not_after })
     }
 
-    /// Returns whether a client would accept the certificate for the host, which may be a wildcard.
+    /// Returns whether a client would accept the certificate for the host, which may be a wildcard. Any certificate
+    /// will do for the catch-all.
     pub(crate) fn covers(&self, host: &str) -> bool {
+        if host == Route::CATCH_ALL {
+            return true;
+        }
         let Ok(name) = ServerName::try_from(host.replace('*', "any")) else { return false };
         ParsedCertificate::try_from(&self.der)
             .is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())

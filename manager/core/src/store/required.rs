@@ -9,11 +9,12 @@ mod fields;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions, Labels, MountKind,
-    NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, Release, ReleasePolicy, ReleaseTarget, Resources,
-    Rollback, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec, Task, TaskSpec,
-    TmpfsOptions, VolumeSpec, WaitForVolumes,
+    AccessRequest, AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions, Labels,
+    MountKind, NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, Release, ReleasePolicy, ReleaseTarget,
+    Resources, Rollback, Route, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
+    ServiceRoutes, ServiceSpec, Task, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
+use shoal_syntax::access::{Allowance, Allowances};
 use shoal_syntax::host_access::HostAccess;
 use shoal_syntax::label::{self, Label, Object};
 
@@ -35,6 +36,7 @@ const V11: FormatVersion = FormatVersion::V11;
 const V12: FormatVersion = FormatVersion::V12;
 const V13: FormatVersion = FormatVersion::V13;
 const V14: FormatVersion = FormatVersion::V14;
+const V16: FormatVersion = FormatVersion::V16;
 
 /// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
 fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
@@ -51,7 +53,8 @@ fn newest(cases: &[(bool, FormatVersion)]) -> FormatVersion {
 fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
     // An older leader would refuse `manual`, or take `always` for `false`.
     let always_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always));
-    let for_values = newest(&[(is_manual(&spec.labels), V12), (always_waits, V6)]);
+    let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+    let for_values = newest(&[(routes.has_new_syntax, V16), (is_manual(&spec.labels), V12), (always_waits, V6)]);
     let for_container = for_rows(&spec.task.container.labels, Object::Container, |row| row.manager_format);
     for_rows(&spec.labels, Object::Service, |row| row.manager_format).max(for_container).max(for_values)
 }
@@ -61,7 +64,9 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
     // An older leader would ignore the default for waiting, and store a misplaced or misspelled label unchecked.
     let waits = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
     let routes = labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX));
-    let for_values = newest(&[(is_manual(labels), V12), (is_requested(labels), V9), (routes, V8), (waits, V6)]);
+    let defaults = labels.keys().any(|key| key.starts_with(label::ROUTE_OPTION_PREFIX));
+    let for_values =
+        newest(&[(defaults, V16), (is_manual(labels), V12), (is_requested(labels), V9), (routes, V8), (waits, V6)]);
     for_rows(labels, Object::Swarm, |row| row.manager_format).max(for_values)
 }
 
@@ -69,6 +74,7 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        Request::PauseHost { .. } => V16,
         Request::GetFloating => FormatVersion::V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
         // An older leader would run the service's entrypoint.
@@ -78,8 +84,11 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         Request::UpdateService { rollback: Rollback::KeepSecrets, .. } => V12,
         Request::Release { release } | Request::CheckRelease { release } => for_release(release),
         Request::PromoteService { .. } => V11,
-        // An older leader would treat every client as an administrator.
-        Request::Access { .. } => V10,
+        Request::Access { request } => match &**request {
+            AccessRequest::Allow { allowances, .. } => for_allowances(allowances),
+            // An older leader would treat every client as an administrator.
+            _ => V10,
+        },
         Request::ListProtections { .. } | Request::Protect { .. } => V9,
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
         Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(&spec.labels)),
@@ -140,6 +149,12 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
     }
 }
 
+/// An older leader would take the catch-all for every host.
+fn for_allowances(allowances: &Allowances) -> FormatVersion {
+    let has_catch_all = allowances.get(&Allowance::Host).is_some_and(|hosts| hosts.contains(Route::CATCH_ALL));
+    if has_catch_all || allowances.contains_key(&Allowance::ForwardAuth) { V16 } else { V10 }
+}
+
 fn for_release(release: &Release) -> FormatVersion {
     let for_policy = for_policy(&release.policy);
     let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
@@ -160,7 +175,9 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::FloatingAddress { .. } => FormatVersion::V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
-        Write::User { .. } | Write::StackPolicy { .. } => V10,
+        Write::User { .. } => V10,
+        Write::StackPolicy { object, .. } => for_allowances(&object.allowed),
+        Write::Cluster { object, .. } if !object.routes.is_empty() => V16,
         // An older manager that joined later would create unencrypted networks.
         Write::Cluster { object, .. } if encrypts_by_default(&object.spec) => FormatVersion::V15,
         // It would also show the command to viewers.

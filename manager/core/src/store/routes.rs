@@ -1,15 +1,19 @@
-//! The parsed routes of services, by service and by host, and the certificates by their subject.
+//! The parsed routes of services, with the swarm's defaults, by service and by host, and the certificates by their subject.
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, RouteSpec, Service, ServiceId};
+use shoal_collections::SortedMap;
+use shoal_proto::model::{
+    Certificate, CertificateId, CertificateSubject, Cluster, HostPause, Id, Labels, PausedHost, Service, ServiceId,
+    ServiceRoutes,
+};
 
 use super::Tables;
 use super::cow_map::CowMap;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Routes {
-    by_service: CowMap<ServiceId, Arc<RouteSpec>>,
+    by_service: CowMap<ServiceId, Arc<ServiceRoutes>>,
     /// Whether any of the service's routes for the host has TLS.
     by_host: CowMap<(String, ServiceId), bool>,
     certificates: CowMap<CertificateId, Arc<Certificate>>,
@@ -18,8 +22,9 @@ pub(super) struct Routes {
 
 impl Routes {
     /// Invalid labels, which an earlier release may have stored, give no routes.
-    pub(super) fn set_service(&mut self, id: ServiceId, service: Option<&Service>) {
-        let spec = service.and_then(|service| RouteSpec::from_labels(&service.spec.labels).ok()?).map(Arc::new);
+    pub(super) fn set_service(&mut self, id: ServiceId, service: Option<&Service>, cluster: Option<&Cluster>) {
+        let defaults = defaults_of(cluster);
+        let spec = service.and_then(|it| ServiceRoutes::with_defaults(&it.spec.labels, defaults).ok()?).map(Arc::new);
         if self.by_service.get(&id) == spec.as_ref() {
             return;
         }
@@ -35,18 +40,53 @@ impl Routes {
     }
 }
 
+fn defaults_of(cluster: Option<&Cluster>) -> &Labels {
+    static NONE: Labels = Labels::new();
+    cluster.map_or(&NONE, |cluster| &cluster.routes.defaults)
+}
+
 impl Tables {
+    /// Returns the swarm's labels that are in effect as defaults of route options.
     #[must_use]
-    pub fn route_spec(&self, service: ServiceId) -> Option<&Arc<RouteSpec>> {
+    pub fn route_defaults(&self) -> &Labels {
+        defaults_of(self.cluster().map(AsRef::as_ref))
+    }
+
+    /// Reads all routes again if the defaults have changed.
+    pub(super) fn apply_route_defaults(&mut self, before: Option<&Cluster>) {
+        if defaults_of(before) == self.route_defaults() {
+            return;
+        }
+        let cluster = self.cluster().cloned();
+        let services: Vec<_> = self.routed_services().map(|(service, _)| Arc::clone(service)).collect();
+        for service in services {
+            self.routes.set_service(service.id, Some(&service), cluster.as_deref());
+        }
+    }
+
+    pub(crate) fn paused_hosts(&self) -> &SortedMap<String, PausedHost> {
+        static NONE: SortedMap<String, PausedHost> = SortedMap::new();
+        self.cluster().map_or(&NONE, |cluster| &cluster.routes.pauses)
+    }
+
+    /// Returns the pause of a host, if the stack that paused it has routes for it.
+    #[must_use]
+    pub fn host_pause(&self, host: &str) -> Option<&HostPause> {
+        let PausedHost { stack, pause } = self.paused_hosts().get(host)?;
+        self.host_services(host).any(|(service, ..)| service.spec.stack() == stack.as_deref()).then_some(pause)
+    }
+
+    #[must_use]
+    pub fn route_spec(&self, service: ServiceId) -> Option<&Arc<ServiceRoutes>> {
         self.routes.by_service.get(&service)
     }
 
-    pub fn routed_services(&self) -> impl Iterator<Item = (&Arc<Service>, &Arc<RouteSpec>)> {
+    pub fn routed_services(&self) -> impl Iterator<Item = (&Arc<Service>, &Arc<ServiceRoutes>)> {
         self.routes.by_service.iter().filter_map(|(id, spec)| Some((self.service(*id)?, spec)))
     }
 
     /// Returns the services that have a route for the host, each with whether it uses TLS there.
-    pub fn host_services(&self, host: &str) -> impl Iterator<Item = (&Arc<Service>, &Arc<RouteSpec>, bool)> {
+    pub fn host_services(&self, host: &str) -> impl Iterator<Item = (&Arc<Service>, &Arc<ServiceRoutes>, bool)> {
         let entries = self
             .routes
             .by_host

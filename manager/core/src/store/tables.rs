@@ -394,6 +394,7 @@ impl Tables {
         if specs.0 != specs.1 {
             self.record_spec_write(ObjectKey::Cluster);
         }
+        self.apply_route_defaults(before.as_deref());
         before
     }
 
@@ -445,7 +446,7 @@ impl Tables {
     }
 
     pub(super) fn set_service(&mut self, id: ServiceId, service: Option<Arc<Service>>) -> Option<Arc<Service>> {
-        self.routes.set_service(id, service.as_deref());
+        self.routes.set_service(id, service.as_deref(), self.cluster.as_deref());
         self.record_write_time(service.as_ref().map(|service| service.meta));
         let before = self.services.set(id, service.clone());
         self.homes.set_service(id, before.as_deref(), service.as_deref());

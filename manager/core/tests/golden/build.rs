@@ -71,6 +71,7 @@ impl Fixture {
             has_volume_records: false,
             user_ca: None,
             restored_at: None,
+            routes: Default::default(),
         });
         Self { pending_state, leader: LeaderView::default(), now, names: SortedMap::new(), count: 0 }
     }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Id, Labels, NodeId, ProxySettings, RouteBackend, RouteKey, RouteRecord, RouteSpec, ServiceId, ServiceRecord, TaskId,
+    Id, Labels, NodeId, ProxySettings, RouteBackend, RouteKey, RouteRecord, ServiceId, ServiceRecord, ServiceRoutes,
+    TaskId,
 };
 use shoal_proxy::control::{Channel, Reply, Request};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -94,12 +95,11 @@ impl Proxy {
         };
         ServiceRecord {
             name: format!("service{number}"),
-            spec: Arc::new(RouteSpec::from_labels(&labels).unwrap().unwrap()),
             users: format!("# staff\r\nann:{}\r\n", bcrypt::hash_with_salt("secret", 4, [0; 16]).unwrap())
                 .into_bytes()
                 .into(),
             backends: tasks.iter().map(backend).collect(),
-            ..ServiceRecord::default()
+            ..ServiceRoutes::from_labels(&labels).unwrap().unwrap().record(false)
         }
     }
 

@@ -15,8 +15,11 @@ checked_fields! {
     // The cluster
     Cluster {
         id, meta, spec, root_ca, join_tokens, unlock_key, default_address_pool, subnet_size, data_path_port,
-        format_version, has_volume_records, user_ca, restored_at
+        format_version, has_volume_records, user_ca, restored_at, routes
     }
+    SwarmRoutes { defaults, pauses }
+    PausedHost { stack, pause }
+    HostPause { hold, message }
     RaftConfig { snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, election_tick, heartbeat_tick }
     CaConfig { node_certificate_expiry, force_rotate, external }
     ExternalCa { url, root_pem, options }

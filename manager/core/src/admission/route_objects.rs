@@ -1,0 +1,133 @@
+//! Validation of the secrets, configs and sign-in services that routes name.
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use shoal_proto::model::{
+    CONFINED, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceRoutes, ServiceSpec, UpdateState,
+};
+use shoal_syntax::text;
+
+use super::Problems;
+use crate::limits::ROUTE_SECRET_BYTES;
+use crate::routes::{Content, default_error_page, named_contents, named_object, named_service, sign_in_service};
+use crate::store::Tables;
+
+pub(super) fn check_named_objects(
+    tables: &Tables,
+    spec: &ServiceSpec,
+    routes: &ServiceRoutes,
+    problems: &mut Problems,
+) {
+    for (content, name) in named_contents(routes) {
+        let kind = content.kind();
+        match named_object(tables, spec, kind, name) {
+            Some(found) => check_content(&found.spec, content, problems),
+            None => problems.add(format!("the route's {kind} {name:?} was not found: create it first")),
+        }
+    }
+}
+
+/// Returns the fix for data that a route cannot use.
+fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
+    if data.len() > ROUTE_SECRET_BYTES {
+        return Some("it can have at most 64 KiB");
+    }
+    match content {
+        Content::Users => {
+            let text = text::decode_lossy(data);
+            let is_entry =
+                |line: &str| line.split_once(':').is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == 60);
+            let mut lines =
+                text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+            (lines.peek().is_none() || !lines.all(is_entry))
+                .then_some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
+        }
+        Content::Certificate => {
+            let text = text::pem(data);
+            let is_whole = text.contains("-----BEGIN CERTIFICATE-----")
+                && text.contains("PRIVATE KEY-----")
+                && !text.contains("ENCRYPTED");
+            (!is_whole).then_some("it must hold the certificate chain and the unencrypted key, both in PEM")
+        }
+        Content::Roots => {
+            let text = text::pem(data);
+            let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+            let is_valid = roots.is_ok_and(|roots| !roots.is_empty()) && !text.contains("PRIVATE KEY");
+            (!is_valid).then_some("it must hold only certificates, in PEM")
+        }
+        Content::ErrorPage => None,
+    }
+}
+
+pub(super) fn check_content(spec: &SecretOrConfigSpec, content: Content, problems: &mut Problems) {
+    if let Some(fix) = fix_for(spec.data.reveal(), content) {
+        problems.add(format!("a route cannot use {} {}: {fix}", content.kind(), spec.name));
+    }
+}
+
+fn content_for(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, object: &SecretOrConfig) -> Vec<Content> {
+    let is_it =
+        |kind: SecretOrConfigKind, name| named_object(tables, spec, kind, name).is_some_and(|it| it.id == object.id);
+    let named = named_contents(routes).into_iter();
+    named.filter(|(content, name)| is_it(content.kind(), name)).map(|(content, _)| content).collect()
+}
+
+/// Describes the routes that use the secret or config, each with what it must hold.
+pub(super) fn route_users(tables: &Tables, object: &SecretOrConfig) -> Vec<(String, Content)> {
+    let mut users = Vec::new();
+    for (service, routes) in tables.routed_services() {
+        for content in content_for(tables, &service.spec, routes, object) {
+            users.push((format!("service {}", service.spec.name), content));
+        }
+    }
+    if default_error_page(tables).is_some_and(|page| page.id == object.id) {
+        users.push(("the swarm".to_owned(), Content::ErrorPage));
+    }
+    users
+}
+
+/// Returns whether an update or a release in progress may yet give a service routes that use the secret or config.
+/// Without the object, its name could then mean another stack's.
+pub(super) fn is_awaited_by_routes(tables: &Tables, object: &SecretOrConfig) -> bool {
+    let uses = |spec: &ServiceSpec| {
+        let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+        !content_for(tables, spec, &routes, object).is_empty()
+    };
+    let mut updating =
+        tables.services().filter(|it| it.update_status.as_ref().is_some_and(|it| it.state == UpdateState::Updating));
+    updating.any(|service| service.previous_spec.as_deref().is_some_and(uses))
+        || tables.release_that_needs(uses).is_some()
+}
+
+pub(super) fn check_new_content(
+    tables: &Tables,
+    object: &SecretOrConfig,
+    spec: &SecretOrConfigSpec,
+    problems: &mut Problems,
+) {
+    let mut contents = route_users(tables, object).into_iter().map(|(_, content)| content);
+    if let Some(content) = contents.find(|content| fix_for(spec.data.reveal(), *content).is_some()) {
+        check_content(spec, content, problems);
+    }
+}
+
+/// A sign-in service may be missing, because Docker's client creates a stack's services in any order. Until it exists,
+/// the proxy admits nobody.
+pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
+    let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
+    for auth in routes.forward_auths() {
+        let name = &auth.service;
+        let Some(found) = named_service(tables, spec, name) else { continue };
+        // A deployer's service would take over whenever the stack's own is missing.
+        if tables
+            .service_named(name)
+            .is_some_and(|other| other.id != found.id && other.spec.labels.contains_key(CONFINED))
+        {
+            return Err(format!("the sign-in service {name} is ambiguous: write the full name, {}", found.spec.name));
+        }
+        if found.spec.name != spec.name {
+            sign_in_service(tables, spec, auth)?;
+        }
+    }
+    Ok(())
+}

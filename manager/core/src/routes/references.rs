@@ -1,0 +1,108 @@
+//! Finds the secrets, configs and services that the options of routes name.
+
+use std::sync::Arc;
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{
+    CONFINED, ForwardAuth, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, Service, ServiceRoutes, ServiceSpec,
+    TaskTls,
+};
+use shoal_syntax::access::Allowance;
+use shoal_syntax::label::ROUTE_ERROR_PAGE;
+
+use crate::allowances::is_allowed;
+use crate::store::Tables;
+
+/// What a route needs a secret or config for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Content {
+    Users,
+    Certificate,
+    ErrorPage,
+    Roots,
+}
+
+impl Content {
+    pub(crate) fn kind(self) -> SecretOrConfigKind {
+        match self {
+            Self::Users | Self::Certificate => SecretOrConfigKind::Secret,
+            Self::ErrorPage | Self::Roots => SecretOrConfigKind::Config,
+        }
+    }
+}
+
+/// Returns the names of the secrets and configs in a service's own options.
+pub(crate) fn named_contents(routes: &ServiceRoutes) -> SortedSet<(Content, &str)> {
+    let mut all = SortedSet::new();
+    for group in &routes.groups {
+        all.extend(group.basic_auth.as_deref().map(|name| (Content::Users, name)));
+        all.extend(group.certificate.as_deref().map(|name| (Content::Certificate, name)));
+        let Some(middleware) = &group.middleware else { continue };
+        let page = middleware.error_page.as_deref().filter(|name| !name.is_empty());
+        all.extend(page.map(|name| (Content::ErrorPage, name)));
+        if let Some(TaskTls::Verified { ca, .. }) = &middleware.task_tls {
+            all.insert((Content::Roots, ca));
+        }
+    }
+    all
+}
+
+/// Finds the secret or config that a label names. In a stack, the name with the stack's prefix comes first, unless that
+/// belongs to another stack, whose own name begins with this one's.
+pub(crate) fn named_object<'a>(
+    tables: &'a Tables,
+    service: &ServiceSpec,
+    kind: SecretOrConfigKind,
+    name: &str,
+) -> Option<&'a Arc<SecretOrConfig>> {
+    let own = service.stack().and_then(|stack| {
+        let found = tables.secret_or_config_named(kind, &format!("{stack}_{name}"))?;
+        found.spec.labels.get(STACK_LABEL).is_none_or(|owner| owner == stack).then_some(found)
+    });
+    own.or_else(|| tables.secret_or_config_named(kind, name))
+}
+
+pub(crate) fn default_error_page(tables: &Tables) -> Option<&Arc<SecretOrConfig>> {
+    let name = tables.route_defaults().get(ROUTE_ERROR_PAGE).filter(|name| *name != "off")?;
+    tables.secret_or_config_named(SecretOrConfigKind::Config, name)
+}
+
+/// Finds the service that `forward-auth` names. Services come and go while routes name them, so the allowance of a
+/// deployer's route is checked here too.
+pub(crate) fn named_service<'a>(tables: &'a Tables, user: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
+    let Some(stack) = user.stack() else { return tables.service_named(name) };
+    let is_own = |service: &&Arc<Service>| service.spec.stack() == Some(stack);
+    let may_use = |service: &&Arc<Service>| {
+        is_own(service)
+            || !user.labels.contains_key(CONFINED)
+            || is_allowed(tables, stack, Allowance::ForwardAuth, name)
+    };
+    let own = tables.service_named(&format!("{stack}_{name}")).filter(is_own);
+    own.or_else(|| tables.service_named(name).filter(may_use))
+}
+
+/// Returns the sign-in service of a route.
+///
+/// # Errors
+/// Fails with a message for the user, which does not tell whether another stack has the service.
+pub fn sign_in_service<'a>(
+    tables: &'a Tables,
+    user: &ServiceSpec,
+    auth: &ForwardAuth,
+) -> Result<&'a Arc<Service>, String> {
+    let ForwardAuth { service: name, port, .. } = auth;
+    let Some(service) = named_service(tables, user, name) else {
+        let mut problem = format!("the sign-in service {name} was not found: deploy it, or correct the name");
+        if let Some(stack) = user.stack()
+            && user.labels.contains_key(CONFINED)
+        {
+            problem += &format!("; one outside the stack needs `shoal stack allow {stack} forward-auth={name}`");
+        }
+        return Err(problem);
+    };
+    if tables.route_spec(service.id).is_some_and(|its| its.to_tasks().any(|route| route.port == *port)) {
+        Ok(service)
+    } else {
+        Err(format!("the sign-in service {name} has no route to port {port}: give it one, or correct the port"))
+    }
+}

@@ -1,0 +1,218 @@
+//! Reads the values of route options. `service_routes` decides which labels apply to a route, and in which order.
+
+use std::time::Duration;
+
+use shoal_collections::SortedMap;
+use shoal_syntax::label::{self, LabelError, RouteOption};
+
+use super::route::{is_host_name, is_plain_path, is_unreserved, subnets};
+use super::{ForwardAuth, Labels, Middleware, RateLimit, Redirect, Route, RouteSpec, TaskTls};
+
+/// They frame a message or belong to one connection, so only the proxy may set them.
+const RESERVED_HEADERS: [&str; 12] = [
+    "connection",
+    "content-length",
+    "expect",
+    "http2-settings",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// The options of some routes. Each label that is applied replaces the earlier value of its option.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Options {
+    spec: RouteSpec,
+    middleware: Middleware,
+    request_headers: SortedMap<String, String>,
+    response_headers: SortedMap<String, String>,
+    rate_burst: Option<u32>,
+    task_name: Option<String>,
+    task_ca: Option<String>,
+}
+
+/// Returns whether the value cancels an inherited one. Earlier releases took `off` for the name of a secret or a host.
+pub(super) fn is_off(option: &RouteOption<'_>, value: &str) -> bool {
+    match option.row.key {
+        _ if value != "off" => false,
+        label::ROUTE_REQUEST_HEADER | label::ROUTE_RESPONSE_HEADER => false,
+        label::ROUTE_BASIC_AUTH | label::ROUTE_CERTIFICATE | label::ROUTE_REDIRECT => option.selector.is_some(),
+        _ => true,
+    }
+}
+
+impl Options {
+    pub(super) fn from_defaults(defaults: &Labels) -> Result<Self, LabelError> {
+        let mut options = Self::default();
+        for key in defaults.keys() {
+            options.apply(defaults, key)?;
+        }
+        // A stack's config must not take the place of the swarm's.
+        options.middleware.error_page.iter_mut().for_each(String::clear);
+        Ok(options)
+    }
+
+    pub(super) fn apply(&mut self, labels: &Labels, key: &str) -> Result<(), LabelError> {
+        let Some(option) = RouteOption::parse(key) else { return Ok(()) };
+        let value = &labels[key];
+        // The readers return `None` for a label that is not set.
+        let unset = Labels::new();
+        let labels = if is_off(&option, value) { &unset } else { labels };
+        let is_on = || label::boolean(labels, key).map(Option::unwrap_or_default);
+        let name = || label::exact(labels, key, |name| (!name.is_empty()).then(|| name.to_owned()));
+        let host = || label::exact(labels, key, |host| is_host_name(host).then(|| host.to_ascii_lowercase()));
+        let Self { spec, middleware, .. } = self;
+        match option.row.key {
+            label::ROUTE_ALLOW => spec.allow = subnets(labels, key)?,
+            label::ROUTE_BASIC_AUTH => spec.basic_auth = labels.get(key).cloned(),
+            label::ROUTE_CERTIFICATE => spec.certificate = labels.get(key).cloned(),
+            label::ROUTE_H2C => spec.h2c = is_on()?,
+            label::ROUTE_MAX_BODY => spec.max_body = label::size(labels, key)?,
+            label::ROUTE_REDIRECT => spec.redirect = host()?,
+            label::ROUTE_STICKY => spec.sticky = is_on()?,
+            label::ROUTE_STRIP_PREFIX => spec.strip_prefix = is_on()?,
+            label::ROUTE_COMPRESS => middleware.compress = is_on()?,
+            label::ROUTE_ERROR_PAGE => middleware.error_page = name()?,
+            label::ROUTE_FORWARD_AUTH => middleware.forward_auth = label::trimmed(labels, key, forward_auth)?,
+            label::ROUTE_IDENTITY_HEADERS => middleware.identity_headers = identity_headers(labels, key)?,
+            label::ROUTE_RATE_BURST => self.rate_burst = label::trimmed(labels, key, count)?,
+            label::ROUTE_RATE_LIMIT => middleware.rate_limit = label::trimmed(labels, key, rate_limit)?,
+            label::ROUTE_REDIRECT_TO => middleware.redirect_to = label::trimmed(labels, key, redirect)?,
+            label::ROUTE_REPLACE_PREFIX => middleware.replace_prefix = label::trimmed(labels, key, prefix)?,
+            label::ROUTE_REQUEST_HEADER => self.request_headers.extend([header(key, option.header, value)?]),
+            label::ROUTE_RESPONSE_HEADER => self.response_headers.extend([header(key, option.header, value)?]),
+            label::ROUTE_SECURITY_HEADERS => middleware.security_headers = is_on()?,
+            label::ROUTE_TASK_CA => self.task_ca = name()?,
+            label::ROUTE_TASK_TLS => self.task_name = host()?,
+            label::ROUTE_TIMEOUT => middleware.timeout = label::duration(labels, key)?,
+            _ => return Err(LabelError::new(key, "this option is not implemented: remove the label")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn into_spec(self, routes: Vec<Route>) -> Result<RouteSpec, LabelError> {
+        let mut middleware = self.middleware;
+        middleware.request_headers = self.request_headers.into_iter().collect();
+        middleware.response_headers = self.response_headers.into_iter().collect();
+        if let (Some(limit), Some(burst)) = (&mut middleware.rate_limit, self.rate_burst) {
+            limit.burst = burst;
+        }
+        middleware.task_tls = match (self.task_name, self.task_ca) {
+            (None, _) => None,
+            (Some(name), _) if name == "unverified" => Some(TaskTls::Unverified),
+            (Some(name), Some(ca)) => Some(TaskTls::Verified { name, ca }),
+            (Some(name), None) => {
+                let fix = "name the config with its roots in shoal.route.task-ca, or use unverified";
+                return Err(LabelError::invalid(label::ROUTE_TASK_TLS, &name, fix));
+            }
+        };
+        let middleware = (middleware != Middleware::default()).then(|| Box::new(middleware));
+        Ok(RouteSpec { routes, middleware, ..self.spec })
+    }
+}
+
+fn header_name(key: &str, name: &str) -> Result<String, LabelError> {
+    let lower = name.to_ascii_lowercase();
+    let problem = if name.is_empty() || !name.bytes().all(|byte| is_unreserved(byte) || b"!#$%&'*+^`|".contains(&byte))
+    {
+        "is not a header's name: use letters, digits and hyphens"
+    } else if RESERVED_HEADERS.contains(&lower.replace('_', "-").as_str()) {
+        "frames a message or belongs to one connection, so only the proxy sets it: remove it"
+    } else {
+        return Ok(lower);
+    };
+    Err(LabelError::new(key, &format!("{name:?} {problem}")))
+}
+
+fn header(key: &str, name: &str, value: &str) -> Result<(String, String), LabelError> {
+    let name = header_name(key, name)?;
+    // A folded value in YAML ends with a line break.
+    let text = value.trim();
+    if text.contains(char::is_control) {
+        return Err(LabelError::invalid(key, value, "write one line without control characters"));
+    }
+    if name == "host" && !is_authority(text) {
+        return Err(LabelError::invalid(key, value, "use HOST or HOST:PORT, because every request needs one"));
+    }
+    Ok((name, text.to_owned()))
+}
+
+fn identity_headers(labels: &Labels, key: &str) -> Result<Vec<String>, LabelError> {
+    let parse = |name: &str| {
+        let own = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
+        if own.contains(&name.to_ascii_lowercase().replace(['_', '.'], "-").as_str()) {
+            return Err(LabelError::invalid(key, name, "the proxy sets this header: remove it from the list"));
+        }
+        header_name(key, name)
+    };
+    label::list(labels, key)?.into_iter().map(parse).collect()
+}
+
+/// Docker's service names can have underscores.
+fn is_authority(text: &str) -> bool {
+    let (host, port) = text.split_once(':').unwrap_or((text, "80"));
+    is_host_name(&host.replace('_', "x")) && parse_port(port).is_some()
+}
+
+fn parse_port(text: &str) -> Option<u16> {
+    count(text)?.try_into().ok()
+}
+
+fn count(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|count| *count > 0 && !text.starts_with('+'))
+}
+
+/// Returns whether the text can follow the authority of a URL.
+fn is_url_tail(text: &str) -> bool {
+    text.bytes().all(|byte| is_unreserved(byte) || b"/?#%&=:@+,;!$'()".contains(&byte))
+}
+
+fn split_at_path(text: &str) -> (&str, &str) {
+    text.split_at(text.find('/').unwrap_or(text.len()))
+}
+
+fn forward_auth(text: &str) -> Option<ForwardAuth> {
+    let (address, target) = split_at_path(text);
+    let (service, port) = address.split_once(':')?;
+    if service.is_empty() || !service.bytes().all(is_unreserved) || !is_url_tail(target) || target.contains('#') {
+        return None;
+    }
+    let target = if target.is_empty() { "/" } else { target };
+    Some(ForwardAuth { service: service.to_owned(), port: parse_port(port)?, target: target.to_owned() })
+}
+
+fn rate_limit(text: &str) -> Option<RateLimit> {
+    let (requests, period) = text.split_once('/')?;
+    let requests = count(requests)?;
+    let period = label::duration_in(&(Duration::from_millis(1)..=Duration::from_hours(24)), period)?;
+    Some(RateLimit { requests, period, burst: requests })
+}
+
+fn redirect(text: &str) -> Option<Redirect> {
+    let (status, target) = text.split_once(' ').unwrap_or(("302", text));
+    let status = status.parse().ok().filter(|status| matches!(status, 301..=303 | 307 | 308))?;
+    let target = target.trim_start();
+    let keeps_path = target.ends_with("/*");
+    let location = target.strip_suffix("/*").map_or(target, |rest| rest.trim_end_matches('/'));
+    let is_valid = match location.strip_prefix("https://").or(location.strip_prefix("http://")) {
+        Some(rest) => {
+            let (authority, tail) = split_at_path(rest);
+            is_authority(authority) && is_url_tail(tail)
+        }
+        // A browser takes what follows two slashes for a host.
+        None => target.starts_with('/') && !target.starts_with("//") && is_url_tail(location),
+    };
+    if !is_valid || (keeps_path && location.contains(['?', '#'])) {
+        return None;
+    }
+    Some(Redirect { status, location: location.to_owned(), keeps_path })
+}
+
+fn prefix(text: &str) -> Option<String> {
+    (text.starts_with('/') && is_plain_path(text)).then(|| text.trim_end_matches('/').to_owned())
+}

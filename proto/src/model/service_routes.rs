@@ -1,0 +1,239 @@
+//! A service's routes, each with the options that its labels select and the swarm's defaults.
+
+#[cfg(test)]
+mod tests;
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_syntax::label::{self, LabelError, Object, ROUTE, ROUTE_OPTION_PREFIX, RouteOption};
+
+use super::route_options::{Options, is_off};
+use super::{Cidr, ForwardAuth, Labels, Middleware, Route, RouteSpec, ServiceRecord};
+
+/// The different sets of options in one service. Every node that serves gets each of them in full.
+const GROUPS_MAX: usize = 64;
+/// The keys and values of the options of one service, or of the swarm. Headers are added to every request.
+const OPTION_BYTES_MAX: usize = 32 << 10;
+
+/// The routes of one service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServiceRoutes {
+    pub routes: Vec<Route>,
+    /// The same routes, grouped by their options.
+    pub groups: Vec<Arc<RouteSpec>>,
+    /// Whether a manager before format version 16 would refuse labels whose options it knows.
+    pub has_new_syntax: bool,
+}
+
+/// `None` selects every host or path.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Selector {
+    host: Option<String>,
+    path: Option<String>,
+}
+
+/// The keys of a service's options, by selector and then by [`option_name`].
+#[derive(Debug, Default)]
+struct Selectors<'a>(SortedMap<Selector, SortedMap<String, &'a str>>);
+
+impl Selector {
+    fn parse(text: &str) -> Self {
+        let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        Self {
+            host: (!text.starts_with('/')).then(|| host.trim_end_matches('.').to_ascii_lowercase()),
+            path: (!path.is_empty()).then(|| path.trim_end_matches('/').to_owned()),
+        }
+    }
+}
+
+impl<'a> Selectors<'a> {
+    fn parse(labels: &'a Labels) -> Result<Self, LabelError> {
+        let mut all = Self::default();
+        for key in labels.keys() {
+            let Some(option) = RouteOption::parse(key) else { continue };
+            let selector = option.selector.map(Selector::parse).unwrap_or_default();
+            if option.row.key == label::ROUTE_CERTIFICATE && selector.path.is_some() {
+                return Err(LabelError::new(key, "a certificate is for a whole host: remove the path"));
+            }
+            if let Some(other) = all.0.entry(selector).or_default().insert(option_name(key), key) {
+                return Err(LabelError::new(key, &format!("it is the same option as {other:?}: remove one of them")));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the keys of the options that apply to the route. The most specific come last.
+    fn keys_for(&self, route: &Route) -> Vec<&'a str> {
+        let mut keys = Vec::new();
+        for path in [None, Some(&route.path)] {
+            for host in [None, Some(&route.host)] {
+                let selected = self.0.get(&Selector { host: host.cloned(), path: path.cloned() });
+                keys.extend(selected.into_iter().flat_map(|options| options.values().copied()));
+            }
+        }
+        keys
+    }
+}
+
+/// Returns the key without its prefix and selector, in lower case.
+fn option_name(key: &str) -> String {
+    let name = key.split_once('@').map_or(key, |(name, _)| name);
+    name.strip_prefix(ROUTE_OPTION_PREFIX).unwrap_or(name).to_ascii_lowercase()
+}
+
+fn check_size(labels: &Labels) -> Result<(), LabelError> {
+    let options = || labels.iter().filter(|(key, _)| key.starts_with(ROUTE_OPTION_PREFIX));
+    // Earlier releases had no limit for one list of subnets.
+    let has_selectors = options().any(|(key, _)| key.contains('@'));
+    let counted = options().filter(|(key, _)| has_selectors || *key != label::ROUTE_ALLOW);
+    let bytes: usize = counted.map(|(key, value)| key.len() + value.len()).sum();
+    if bytes > OPTION_BYTES_MAX {
+        let problem = format!("its options have {bytes} bytes, and the limit is {OPTION_BYTES_MAX}: shorten them");
+        return Err(LabelError::new(ROUTE, &problem));
+    }
+    Ok(())
+}
+
+fn parse_routes(labels: &Labels) -> Result<Vec<Route>, LabelError> {
+    let mut routes = Vec::new();
+    let mut seen = SortedSet::new();
+    for text in label::list(labels, ROUTE)? {
+        let route = Route::parse(text).map_err(|fix| LabelError::invalid(ROUTE, text, fix))?;
+        if !seen.insert((route.host.clone(), route.path.clone())) {
+            return Err(LabelError::invalid(ROUTE, text, "list each host and path once"));
+        }
+        routes.push(route);
+    }
+    Ok(routes)
+}
+
+impl ServiceRoutes {
+    /// Reads the routes from a service's labels. Returns `None` if it has none. An unknown option is an error, because
+    /// it may be a misspelled restriction.
+    pub fn from_labels(labels: &Labels) -> Result<Option<Self>, LabelError> {
+        Self::with_defaults(labels, &Labels::new())
+    }
+
+    /// Like [`Self::from_labels`]. Defaults that have passed [`Self::check_defaults`] cause no error.
+    pub fn with_defaults(labels: &Labels, defaults: &Labels) -> Result<Option<Self>, LabelError> {
+        if !labels.contains_key(ROUTE) {
+            return Ok(None);
+        }
+        let mut all = Self { routes: parse_routes(labels)?, ..Self::default() };
+        check_size(labels)?;
+        let selectors = Selectors::parse(labels)?;
+        let mut groups: SortedMap<Vec<&str>, Vec<Route>> = SortedMap::new();
+        for route in &all.routes {
+            groups.entry(selectors.keys_for(route)).or_default().push(route.clone());
+            if groups.len() > GROUPS_MAX {
+                let problem = format!("the routes have more than {GROUPS_MAX} sets of options: use fewer selectors");
+                return Err(LabelError::new(ROUTE, &problem));
+            }
+        }
+        let applied: SortedSet<&str> = groups.keys().flatten().copied().collect();
+        for (keys, routes) in groups {
+            let mut options = Options::from_defaults(defaults)?;
+            keys.into_iter().try_for_each(|key| options.apply(labels, key))?;
+            all.groups.push(Arc::new(options.into_spec(routes)?));
+        }
+        for (key, value) in labels {
+            let Some(option) = RouteOption::parse(key) else { continue };
+            if !applied.contains(key.as_str()) {
+                let fix = "after @, write the exact HOST, /PATH or HOST/PATH of a route in shoal.route";
+                return Err(LabelError::new(key, &format!("it selects no route: {fix}")));
+            }
+            let has_task_tls = || applied.iter().any(|key| key.starts_with(label::ROUTE_TASK_TLS));
+            if option.row.key == label::ROUTE_TASK_CA && !has_task_tls() {
+                return Err(LabelError::new(key, "it needs another label: add shoal.route.task-tls"));
+            }
+            all.has_new_syntax |= option.selector.is_some() || is_off(&option, value);
+        }
+        // After the values, so that a stored unknown option, which admission excuses, does not hide a new invalid one.
+        label::check_known(labels, ROUTE_OPTION_PREFIX)?;
+        if all.wildcards_without_certificate().any(|host| host == Route::CATCH_ALL) {
+            let fix = "with HTTPS, it needs your own certificate: name its secret in shoal.route.certificate, or write http://*";
+            return Err(LabelError::invalid(ROUTE, Route::CATCH_ALL, fix));
+        }
+        let has_catch_all = all.routes.iter().any(|route| route.host == Route::CATCH_ALL);
+        let needs_dns = all.wildcards_without_certificate().next().is_some();
+        all.has_new_syntax |= has_catch_all || needs_dns;
+        Ok(Some(all))
+    }
+
+    /// Checks the swarm's labels that have the prefix of options, and returns the middleware that they add.
+    pub fn check_defaults(defaults: &Labels) -> Result<Middleware, LabelError> {
+        let is_default = |row: &&label::Label| row.objects.contains(&Object::Swarm);
+        for key in defaults.keys() {
+            if !RouteOption::parse(key).is_some_and(|option| option.selector.is_none() && is_default(&option.row)) {
+                let names: Vec<&str> = label::ROUTE_LABELS.iter().filter(is_default).map(|row| row.key).collect();
+                let names = names.join(", ").replace(ROUTE_OPTION_PREFIX, "");
+                return Err(LabelError::new(key, &format!("the swarm has defaults without a selector for {names}")));
+            }
+        }
+        check_size(defaults)?;
+        Selectors::parse(defaults)?;
+        Ok(*Options::from_defaults(defaults)?.into_spec(Vec::new())?.middleware.unwrap_or_default())
+    }
+
+    /// Returns the value of each option that is set for one route, by its name without the prefix.
+    #[must_use]
+    pub fn values_for(labels: &Labels, defaults: &Labels, route: &Route) -> Labels {
+        let mut values: Labels = defaults.iter().map(|(key, value)| (option_name(key), value.clone())).collect();
+        for key in Selectors::parse(labels).unwrap_or_default().keys_for(route) {
+            values.insert(option_name(key), labels[key].clone());
+        }
+        values
+    }
+
+    /// Returns each route with its options.
+    pub fn with_options(&self) -> impl Iterator<Item = (&Route, &RouteSpec)> {
+        self.groups.iter().flat_map(|group| group.routes.iter().map(move |route| (route, &**group)))
+    }
+
+    /// Returns the routes whose requests reach the tasks. The others only redirect.
+    pub fn to_tasks(&self) -> impl Iterator<Item = &Route> {
+        self.with_options().filter(|(route, options)| !options.only_redirects(route)).map(|(route, _)| route)
+    }
+
+    /// Returns the name of the secret that has the user's own certificate for the host.
+    #[must_use]
+    pub fn certificate(&self, host: &str) -> Option<&String> {
+        let mut supplied = self.groups.iter().filter(|group| group.certificate.is_some());
+        supplied.find(|group| group.routes.iter().any(|route| route.host == host))?.certificate.as_ref()
+    }
+
+    #[must_use]
+    pub fn has_certificates(&self) -> bool {
+        self.groups.iter().any(|group| group.certificate.is_some())
+    }
+
+    /// Returns the wildcard hosts that have TLS and no certificate of the user's own.
+    pub fn wildcards_without_certificate(&self) -> impl Iterator<Item = &String> {
+        let without = self.with_options().filter(|(route, options)| route.is_tls && options.certificate.is_none());
+        without.map(|(route, _)| &route.host).filter(|host| host.starts_with('*'))
+    }
+
+    pub fn forward_auths(&self) -> impl Iterator<Item = &ForwardAuth> {
+        self.groups.iter().filter_map(|group| group.middleware.as_ref()?.forward_auth.as_ref())
+    }
+
+    /// Returns whether a proxy before format version 16 would ignore nothing that matters.
+    #[must_use]
+    pub fn suits_older_nodes(&self) -> bool {
+        matches!(&self.groups[..], [only] if only.middleware.as_ref().is_none_or(|it| it.is_optional()))
+    }
+
+    /// Returns a record with only the options. An older proxy reads only its `spec`, which admits nobody if that proxy
+    /// would ignore an option or a pause. Leaving routes out would give their requests to those with shorter paths.
+    #[must_use]
+    pub fn record(&self, has_paused_host: bool) -> ServiceRecord {
+        if self.suits_older_nodes() && !has_paused_host {
+            return ServiceRecord { spec: Arc::clone(&self.groups[0]), ..ServiceRecord::default() };
+        }
+        let nobody = Cidr::host(Ipv4Addr::BROADCAST.into());
+        let closed = RouteSpec { routes: self.routes.clone(), allow: vec![nobody], ..RouteSpec::default() };
+        ServiceRecord { spec: Arc::new(closed), overrides: self.groups.clone(), ..ServiceRecord::default() }
+    }
+}
