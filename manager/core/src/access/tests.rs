@@ -237,6 +237,11 @@ fn refer(spec: &mut ServiceSpec, kind: SecretOrConfigKind, id: u128) {
     });
 }
 
+fn sign_in(spec: &mut ServiceSpec, service: &str) {
+    label(&mut spec.labels, "shoal.route=a.com:80");
+    label(&mut spec.labels, &format!("shoal.route.forward-auth@/={service}:80"));
+}
+
 /// Each has allowances that must not be enough, and those that are. Nothing allows it if the latter are empty.
 #[rustfmt::skip]
 const DANGEROUS: &[(Edit, &str, &str)] = &[
@@ -278,6 +283,13 @@ const DANGEROUS: &[(Edit, &str, &str)] = &[
     (|it| label(&mut it.labels, "shoal.route=A.bank.com:80"), "host=*.ank.com", "host=*.bank.com"),
     (|it| label(&mut it.labels, "shoal.route.certificate=bank_key"), "", "secret=bank_key"),
     (|it| label(&mut it.labels, "shoal.route.basic-auth=bank_key"), "", "secret=bank_key"),
+    (|it| label(&mut it.labels, "shoal.route.basic-auth@/admin=bank_key"), "config=bank_key", "secret=bank_key"),
+    (|it| label(&mut it.labels, "shoal.route.certificate@a.com=bank_key"), "", "secret=bank_key"),
+    (|it| label(&mut it.labels, "shoal.route.error-page@a.com=bank_key"), "secret=bank_key", "config=bank_key"),
+    (|it| label(&mut it.labels, "shoal.route.task-ca=bank_key"), "", "config=bank_key"),
+    (|it| label(&mut it.labels, "shoal.route=http://*:80"), "host=*.com", "host=*"),
+    (|it| label(&mut it.labels, "shoal.route=bank.com:80"), "host=*", "host=bank.com"),
+    (|it| sign_in(it, "bank_web"), "host=a.com forward-auth=bank", "forward-auth=bank_web"),
     (|it| label(&mut it.labels, "shoal.backup.secret=bank_key"), "", "secret=bank_key"),
     (|it| label(&mut it.labels, "shoal.backup.to=/mnt/shop"), "backup=/mnt", "backup=/mnt/shop"),
     (|it| label(&mut it.labels, "shoal.unclassified=1"), "", ""),
@@ -294,6 +306,50 @@ fn each_dangerous_field_is_refused_on_every_path_until_it_is_allowed() {
             swarm.allow(enough).unwrap();
             let accepted = swarm.accepts(&web(edit));
             assert!(!accepted.contains(&false), "case {index} with {enough}: {accepted:?}");
+        }
+    }
+}
+
+/// Gives a service routes without admission, which would need the ingress network.
+fn put_routes(swarm: &mut Swarm, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
+    let id = swarm.0.tables().service_named(name).unwrap().id;
+    swarm.0.change(id, |service| edit(&mut service.spec));
+}
+
+#[test]
+fn a_new_service_cannot_become_the_sign_in_service_of_anothers_route() {
+    for (user, named, is_confined, is_refused) in [
+        ("bank_web", "shop_gate", false, true),
+        ("bank_web", "gate", false, false),
+        ("shop_web", "gate", false, true),
+        ("shop_web", "gate", true, false),
+    ] {
+        let mut swarm = Swarm::new();
+        put_routes(&mut swarm, user, |spec| {
+            sign_in(spec, named);
+            spec.labels.extend(is_confined.then(|| (CONFINED.to_owned(), "true".to_owned())));
+        });
+        let create = ControlRequest::CreateService { spec: Box::new(web(|it| it.name = "shop_gate".to_owned())) };
+        assert_eq!(swarm.check("deployer", create.clone()).is_none(), is_refused, "{user} {named}");
+        swarm.allow("forward-auth=shop_gate").unwrap();
+        assert!(swarm.check("deployer", create).is_some());
+    }
+}
+
+#[test]
+fn an_operator_pauses_only_the_hosts_of_its_stack() {
+    let mut swarm = Swarm::new();
+    put_routes(&mut swarm, "shop_web", |spec| label(&mut spec.labels, "shoal.route=shop.com:80"));
+    put_routes(&mut swarm, "bank_web", |spec| label(&mut spec.labels, "shoal.route=bank.com:80"));
+    for (user, host, is_allowed) in [
+        ("operator", "shop.com", true),
+        ("viewer", "shop.com", false),
+        ("admin", "bank.com", false),
+        ("admin", "unknown.com", false),
+    ] {
+        for pause in [None, Some(HostPause::default())] {
+            let request = ControlRequest::PauseHost { host: host.to_owned(), pause };
+            assert_eq!(swarm.check(user, request).is_some(), is_allowed, "{user} {host}");
         }
     }
 }

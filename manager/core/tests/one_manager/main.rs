@@ -20,6 +20,7 @@ mod port_ranges;
 mod problems;
 mod recovery;
 mod rotation;
+mod route_options;
 mod routes;
 mod secrets;
 mod stored_labels;
