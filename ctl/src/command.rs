@@ -194,6 +194,7 @@ impl Arguments {
             // These commands need no daemon, so do not resolve an endpoint for them.
             Command::Simulate(args) => simulate(*args),
             Command::Stack { command: StackCommand::Config(args), .. } => crate::stack::config(&args),
+            Command::Route(RouteCommand::Import(args)) if args.file.is_some() => args.run_offline(),
             Command::Completion(args) => completion(&args),
             Command::Man(args) => man(args),
             Command::Help { command } => help(&command),

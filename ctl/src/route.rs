@@ -1,5 +1,6 @@
 //! `shoal route`: lists the HTTP routes, retries their certificates, and prints their access log and the swarm's CA.
 
+mod import;
 mod logs;
 
 use clap::Subcommand;
@@ -17,6 +18,8 @@ use crate::transport::Client;
 pub(crate) enum RouteCommand {
     /// Print the certificate of the CA that signs private names, such as those in .internal
     Ca,
+    /// Print an override file with the routes that replace Traefik's labels
+    Import(import::ImportArgs),
     /// Show the latest requests of all nodes
     Logs(logs::LogsArgs),
     /// List the routes with their ready tasks and certificates
@@ -45,6 +48,7 @@ impl RouteCommand {
                 .fetch()
                 .await
                 .and_then(|ca: RouteCa| print(&ca.certificate)),
+            Self::Import(args) => return args.run(client).await,
             Self::Logs(args) => logs::logs(args, client).await,
             Self::Ls { format, quiet } => list(client, &Style::new(format.as_deref(), quiet)).await,
             Self::Retry { host } => retry(client, &host.unwrap_or_default()).await,

@@ -29,6 +29,6 @@ pub(crate) use command::StackCommand;
 pub(crate) use compose_command::ComposeArgs;
 pub(crate) use down::{DownArgs, down};
 pub(crate) use history::request_rollback;
-pub(crate) use load::{FileFlags, config};
+pub(crate) use load::{FileFlags, config, read_document};
 pub(crate) use release::revisions_path;
 pub(crate) use up::{UpArgs, up};

@@ -52,6 +52,18 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     Ok(EXIT_SUCCESS)
 }
 
+/// Reads one file as `shoal up` does, with the services of all profiles, and without converting them.
+pub(crate) fn read_document(file: &Path) -> Result<Value, Error> {
+    let flags = FileFlags::of_file(file);
+    let directory = flags.directory()?;
+    let env_files = Vec::from_iter(Some(directory.join(".env")).filter(|file| file.is_file()));
+    let mut reader = Reader::new(Dialect::Project);
+    let variables = reader.variables(&env_files, &environment())?;
+    let mut document = reader.merged(&flags.compose_file, &directory, Some(&variables))?;
+    reader.read_service_files(&mut document, &directory)?;
+    Ok(document)
+}
+
 impl FileFlags {
     pub(crate) fn of_file(file: &Path) -> Self {
         Self { compose_file: vec![file.into()], ..Self::default() }
