@@ -21,6 +21,7 @@ mod objects;
 mod output;
 mod port_forward;
 mod recorded;
+mod route_import;
 mod sandbox;
 mod ssh;
 mod stack;

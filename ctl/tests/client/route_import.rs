@@ -1,0 +1,250 @@
+//! What `shoal route import` converts, and what it leaves out. tests/proxy compares the result with a real Traefik.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::fake::{FakeDaemon, SHOAL, ok, text};
+
+const ENTRY_POINTS: &str = "
+entryPoints:
+  web: {address: ':80'}
+  websecure: {address: ':443', http: {tls: {}}}
+  office: {address: '10.0.0.1:443'}
+providers: {swarm: {}}";
+
+const DYNAMIC: &str = "
+http:
+  middlewares:
+    secured: {chain: {middlewares: [lan, gzip]}}
+    lan: {ipAllowList: {sourceRange: [10.0.0.0/8, 'fd00::/8']}}
+    gzip: {compress: {}}
+    bouncer: {plugin: {crowdsec: {enabled: true}}}
+    loop: {chain: {middlewares: [loop]}}
+    templated: {ipAllowList: {sourceRange: ['{{ env `LAN` }}']}}
+tls:
+  options:
+    mutual: {clientAuth: {clientAuthType: RequireAndVerifyClientCert}}";
+
+struct Outcome {
+    code: i32,
+    file: Value,
+    notes: String,
+}
+
+impl Outcome {
+    fn of(command: &mut Command) -> Self {
+        let output = command.output().unwrap();
+        let file = serde_saphyr::from_str(&text(&output.stdout)).unwrap_or_default();
+        Self { code: output.status.code().unwrap(), file, notes: text(&output.stderr) }
+    }
+
+    fn labels(&self) -> &Value {
+        &self.file["services"]["app"]["deploy"]["labels"]
+    }
+}
+
+fn run(services: &Value, statics: &str, flags: &str) -> Outcome {
+    let directory = tempfile::TempDir::new().unwrap();
+    let stack = json!({"version": "3.8", "services": services}).to_string();
+    for (name, content) in [("stack.yml", stack.as_str()), ("static.yml", statics), ("dynamic.yml", DYNAMIC)] {
+        std::fs::write(directory.path().join(name), content).unwrap();
+    }
+    let mut command = Command::new(SHOAL);
+    command.env_clear().current_dir(&directory).args(["route", "import", "stack.yml"]).args(flags.split_whitespace());
+    Outcome::of(&mut command)
+}
+
+/// `labels` has one on each line, without `traefik.http.`.
+fn app(labels: &str) -> Value {
+    let labels = labels.lines().chain(["services.app.loadbalancer.server.port=80"]);
+    let labels: Vec<String> = labels.map(|label| format!("traefik.http.{}", label.trim())).collect();
+    json!({"app": {"image": "app", "deploy": {"labels": labels}}})
+}
+
+fn import(labels: &str) -> Outcome {
+    run(&app(labels), ENTRY_POINTS, "--traefik static.yml --traefik dynamic.yml")
+}
+
+#[test]
+fn options_that_differ_between_routes_get_selectors() {
+    let outcome = import(
+        "routers.plain.rule=Host(`a.test`)
+         routers.plain.entrypoints=web
+         routers.plain.middlewares=https
+         routers.site.rule=Host(`A.test`)
+         routers.site.middlewares=price,staff
+         routers.api.rule=Host(`a.test`) && (PathPrefix(`/api/`) || PathPrefix(`/v1`))
+         routers.api.middlewares=price@swarm, secured@file, strip
+         middlewares.https.redirectScheme.scheme=https
+         middlewares.price.headers.customResponseHeaders.X-Price=$$1
+         middlewares.staff.basicauth.users=ann:$$apr1$$secret
+         middlewares.strip.stripprefix.prefixes=/api",
+    );
+    let expected = json!({
+        "shoal.route": "a.test:80,a.test/api:80,a.test/v1:80",
+        "shoal.route.allow@a.test/api": "10.0.0.0/8,fd00::/8",
+        "shoal.route.allow@a.test/v1": "10.0.0.0/8,fd00::/8",
+        "shoal.route.basic-auth@a.test/": "staff-users",
+        "shoal.route.compress@a.test/api": "true",
+        "shoal.route.compress@a.test/v1": "true",
+        "shoal.route.response-header.x-price": "$$1",
+        "shoal.route.strip-prefix@a.test/api": "true",
+    });
+    assert_eq!((outcome.code, outcome.labels()), (0, &expected), "{}", outcome.notes);
+    assert_eq!(outcome.file["version"], "3.8");
+    assert_eq!(outcome.file["secrets"], json!({"staff-users": {"file": "staff-users.htpasswd"}}));
+    for note in ["Converted 3 of 3", "not bcrypt", "such as /api.php", "whole segments"] {
+        assert!(outcome.notes.contains(note), "{note}: {}", outcome.notes);
+    }
+    assert!(!outcome.notes.contains("apr1"));
+}
+
+#[test]
+fn each_middleware_becomes_its_options() {
+    for (settings, option, value) in [
+        ("addprefix.prefix=/v2", "replace-prefix", "/v2/x"),
+        ("buffering.maxRequestBodyBytes=1000", "max-body", "1000"),
+        ("forwardauth.address=http://app/check?to=a", "forward-auth", "app:80/check?to=a"),
+        (
+            "headers.stsSeconds=9 headers.stsPreload=true",
+            "response-header.strict-transport-security",
+            "max-age=9; preload",
+        ),
+        (
+            "headers.frameDeny=true headers.customFrameOptionsValue=SAMEORIGIN",
+            "response-header.x-frame-options",
+            "SAMEORIGIN",
+        ),
+        ("headers.customRequestHeaders.Cookie=", "request-header.cookie", ""),
+        ("ratelimit.average=5 ratelimit.period=60", "rate-limit", "5/60s"),
+        ("ratelimit.average=5", "rate-burst", "1"),
+        (
+            r"redirectregex.regex=^https?://a\.test/(.*) redirectregex.replacement=https://b.test/$${1}",
+            "redirect-to",
+            "302 https://b.test/x/*",
+        ),
+        ("replacepathregex.regex=^/x/(.*) replacepathregex.replacement=/y/$$1", "replace-prefix", "/y"),
+    ] {
+        let settings: String = settings.split(' ').map(|setting| format!("\nmiddlewares.m.{setting}")).collect();
+        let outcome =
+            import(&format!("routers.r.rule=Host(`a.test`) && PathPrefix(`/x`)\nrouters.r.middlewares=m{settings}"));
+        assert_eq!(outcome.labels()[format!("shoal.route.{option}")], value, "{settings}: {}", outcome.notes);
+    }
+}
+
+#[test]
+fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it() {
+    let nested = format!("routers.admin.rule={}Host(`a.test`){}", "(".repeat(100), ")".repeat(100));
+    let product = format!("routers.admin.rule=Host(`a.test`){}", " && (Path(`/a`) || Path(`/b`))".repeat(40));
+    for (labels, reason) in [
+        ("routers.admin.middlewares=bouncer@file", "no equivalent of this plugin"),
+        ("routers.admin.middlewares=missing@file", "add the file"),
+        ("routers.admin.middlewares=lan", "add the file"),
+        ("routers.admin.middlewares=loop@file", "cycle"),
+        ("routers.admin.middlewares=templated@file", "template"),
+        ("routers.admin.middlewares=$UNSET", "set the variable"),
+        ("routers.admin.middlewares=m\nmiddlewares.m.ipallowlist.sourcerange=", "ipallowlist"),
+        ("routers.admin.middlewares=m,lan@file\nmiddlewares.m.ipallowlist.sourcerange=::1", "only one"),
+        ("routers.admin.middlewares=m\nmiddlewares.m.headers.allowedHosts=b.test", "allowedhosts"),
+        ("routers.admin.middlewares=m\nmiddlewares.m.forwardauth.address=https://login.test/", "of the swarm"),
+        ("routers.admin.middlewares=m\nmiddlewares.m.stripprefix.prefixes=/admin/x", "not the router's path"),
+        ("routers.admin.tls.options=mutual@file", "clientauth"),
+        ("routers.admin.entrypoints=unheard-of", "entry point"),
+        ("routers.admin.parentRefs=gate", "parentrefs"),
+        ("routers.admin.service=api@internal", "part of Traefik"),
+        ("routers.admin.rule=Host(`a.test`) && Path(`/admin`)", "Path(`/admin`)"),
+        ("routers.admin.rule=Host(`a.test`) && !ClientIP(`10.0.0.0/8`)", "!"),
+        (r"routers.admin.rule=HostRegexp(`^.+\.test$$`)", "HostRegexp"),
+        ("routers.admin.rule=PathPrefix(`/administration`)", "certificate"),
+        (&nested, "invalid"),
+        (&product, "alternatives"),
+    ] {
+        let outcome = import(&format!(
+            "routers.site.rule=Host(`a.test`)\nrouters.admin.rule=Host(`a.test`) && PathPrefix(`/admin`)\n{labels}"
+        ));
+        assert_eq!((outcome.code, &outcome.file["services"]), (2, &json!({})), "{labels}: {}", outcome.notes);
+        let line = outcome.notes.lines().find(|line| line.starts_with("Not converted: router admin:")).unwrap();
+        assert!(line.contains(reason), "{labels}: {line}");
+        assert!(outcome.notes.contains("router site: it would get the requests of router admin"), "{labels}");
+    }
+}
+
+#[test]
+fn only_routers_that_win_the_same_requests_matter() {
+    let unknown = "routers.other.middlewares=bouncer@file\nrouters.other.rule";
+    for (labels, routes) in [
+        (format!("{unknown}=Host(`b.test`) && PathPrefix(`/api/admin`)"), json!("a.test/api:80")),
+        (format!("{unknown}=Host(`a.test`) && PathPrefix(`/apis`)"), json!("a.test/api:80")),
+        (format!("{unknown}=Host(`a.test`)"), json!("a.test/api:80")),
+        (format!("{unknown}=Host(`a.test`)\nrouters.other.priority=99"), Value::Null),
+        (
+            format!("{unknown}=Host(`a.test`) && PathPrefix(`/api/x`)\nrouters.other.entrypoints=office"),
+            json!("a.test/api:80"),
+        ),
+        ("routers.other.rule=Host(`a.test`)\nrouters.other.priority=99".to_owned(), json!("a.test:80")),
+        (
+            "routers.other.rule=Host(`a.test`) && PathPrefix(`/api`)\nrouters.other.entrypoints=web".to_owned(),
+            json!("a.test/api:80"),
+        ),
+    ] {
+        let outcome = import(&format!("routers.api.rule=Host(`a.test`) && PathPrefix(`/api`)\n{labels}"));
+        assert_eq!(outcome.labels()["shoal.route"], routes, "{labels}: {}", outcome.notes);
+    }
+    let catch_all = "routers.all.rule=PathPrefix(`/`)\nrouters.all.entrypoints=web\nrouters.all.priority=1";
+    assert_eq!(import(catch_all).labels()["shoal.route"], "http://*:80");
+    assert_eq!(import(&format!("{catch_all}\n{unknown}=Host(`a.test`)")).file["services"], json!({}));
+}
+
+#[test]
+fn the_entry_points_must_be_known_and_their_middlewares_apply() {
+    let mut services = app("routers.site.rule=Host(`a.test`)\nrouters.site.entrypoints=https");
+    let unknown = run(&services, "", "");
+    assert!(unknown.file.is_null() && unknown.notes.contains("entry points are unknown"), "{}", unknown.notes);
+    assert!(run(&services, "", "--entrypoint https=443").notes.contains("lacks traefik.enable=true"));
+    services["app"]["labels"] = json!({"traefik.enable": true});
+    assert_eq!(run(&services, "", "--entrypoint https=443").labels(), &json!({"shoal.route": "a.test:80"}));
+
+    let guarded = "entryPoints: {https: {address: ':443', http: {middlewares: [lan@file]}}}";
+    let outcome = run(&services, guarded, "--traefik static.yml --traefik dynamic.yml");
+    assert_eq!(outcome.labels()["shoal.route.allow"], "10.0.0.0/8,fd00::/8");
+    services["edge"] = json!({
+        "image": "traefik:3",
+        "command": "--entryPoints.https.address=:443 --entryPoints.https.http.middlewares=bouncer@file",
+    });
+    assert!(run(&services, "", "--traefik dynamic.yml").notes.contains("middleware bouncer@file: Shoal has no"));
+    services["edge"]["volumes"] = json!(["./traefik.yml:/etc/traefik/traefik.yml"]);
+    assert!(run(&services, "", "--traefik dynamic.yml").notes.contains("entry points are unknown"));
+}
+
+#[test]
+fn a_running_stack_uses_what_other_stacks_define_and_respects_their_routers() {
+    let service = |stack: &str, key: &str, labels: &[(&str, &str)], variables: &[&str]| {
+        let mut labels: Value = labels.iter().map(|(key, value)| (format!("traefik.http.{key}"), *value)).collect();
+        labels["com.docker.stack.namespace"] = stack.into();
+        let task = json!({"ContainerSpec": {"Env": variables}, "Networks": [{"Aliases": [key]}]});
+        json!({"Spec": {"Name": format!("{stack}_{key}"), "Labels": labels, "TaskTemplate": task}})
+    };
+    let variables = [
+        "TRAEFIK_PROVIDERS_SWARM=true",
+        "TRAEFIK_ENTRYPOINTS_WEB_ADDRESS=:80",
+        "TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES=login",
+    ];
+    let own = [
+        ("routers.a.rule", "Host(`a.test`)"),
+        ("routers.b.rule", "Host(`b.test`)"),
+        ("services.app.loadbalancer.server.port", "80"),
+    ];
+    let services = json!([
+        service("edge", "traefik", &[], &variables),
+        service("edge", "auth", &[("middlewares.login.forwardauth.address", "http://auth:9091/check")], &[]),
+        service("tools", "admin", &[("routers.admin.rule", "Host(`b.test`) && PathPrefix(`/admin`)")], &[]),
+        service("shop", "app", &own, &[]),
+    ]);
+    let fake = FakeDaemon::start(move |_| ok(services.clone()));
+    let outcome = Outcome::of(fake.client(Path::new(SHOAL)).args(["route", "import", "--stack", "shop"]));
+    let expected = json!({"shoal.route": "http://a.test:80", "shoal.route.forward-auth": "edge_auth:9091/check"});
+    assert_eq!(outcome.labels(), &expected, "{}", outcome.notes);
+    assert!(outcome.notes.contains("Converted 1 of 2"), "{}", outcome.notes);
+}
