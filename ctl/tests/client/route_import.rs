@@ -157,6 +157,8 @@ fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it(
         ("routers.admin.rule=Host(`a.test`) && Path(`/admin`)", "Path(`/admin`)"),
         ("routers.admin.rule=Host(`a.test`) && !ClientIP(`10.0.0.0/8`)", "!"),
         (r"routers.admin.rule=HostRegexp(`^.+\.test$$`)", "HostRegexp"),
+        (r"routers.admin.rule=HostRegexp(`^[a-z]+\.te`)", "HostRegexp"),
+        ("routers.admin.rule=Host(`{{ env \"HOST\" }}`)", "template"),
         ("routers.admin.rule=PathPrefix(`/administration`)", "certificate"),
         (&nested, "invalid"),
         (&product, "alternatives"),
@@ -195,6 +197,15 @@ fn only_routers_that_win_the_same_requests_matter() {
     let catch_all = "routers.all.rule=PathPrefix(`/`)\nrouters.all.entrypoints=web\nrouters.all.priority=1";
     assert_eq!(import(catch_all).labels()["shoal.route"], "http://*:80");
     assert_eq!(import(&format!("{catch_all}\n{unknown}=Host(`a.test`)")).file["services"], json!({}));
+}
+
+#[test]
+fn a_router_in_the_dynamic_file_guards_its_path_too() {
+    let file = "http: {routers: {a.test: {rule: 'Host(`a.test`) && PathPrefix(`/admin`)', service: nas}}}";
+    let mut services = app("routers.site.rule=Host(`a.test`)");
+    services["app"]["labels"] = json!(["traefik.enable=true"]);
+    let outcome = run(&services, file, "--traefik static.yml --entrypoint web=80");
+    assert!(outcome.notes.contains("Converted 0 of 2"), "{}", outcome.notes);
 }
 
 #[test]

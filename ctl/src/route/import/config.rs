@@ -161,7 +161,7 @@ impl Config {
 const CONFLICT: &str = "CONFLICT";
 
 fn qualified(name: &str, owner: Option<usize>) -> String {
-    let name = name.to_lowercase();
+    let name = name.to_lowercase().replace('.', " ");
     match name.split_once('@') {
         Some((name, "docker" | "swarm")) => name.to_owned(),
         None if owner.is_none() => name + "@file",
@@ -188,6 +188,8 @@ fn flatten(key: &str, value: &Value, settings: &mut Settings) {
     match value {
         Value::Object(members) if !members.is_empty() => {
             for (name, member) in members {
+                // The third part of a key is an object's name, which can have dots in a file.
+                let name = if key.matches('.').count() == 1 { name.replace('.', " ") } else { name.clone() };
                 flatten(format!("{key}.{}", name.to_lowercase()).trim_start_matches('.'), member, settings);
             }
         }

@@ -26,8 +26,8 @@ impl Term {
         let is_in_path = |character: char| is_in_name(character) || "_~/@+=".contains(character);
         let mut is_exact = false;
         match matcher.to_ascii_lowercase().as_str() {
-            "host" | "hostheader" => {
-                term.host = value.to_ascii_lowercase();
+            "host" | "hostheader" if !value.contains("{{") => {
+                term.host = value.trim_end_matches('.').to_ascii_lowercase();
                 let mut labels = value.strip_prefix("*.").unwrap_or(value).split('.');
                 is_exact = labels.all(|label| !label.is_empty() && label.chars().all(is_in_name));
                 term.problem = Some(format!("{value:?} is not a host name"));
@@ -65,9 +65,9 @@ impl Term {
         term
     }
 
-    /// Returns whether every name that `host` stands for matches this term's host.
+    /// Returns whether the names that `host` stands for may match this term's host. A pattern need not be anchored.
     pub(super) fn covers(&self, host: &str) -> bool {
-        self.host.strip_prefix('*').map_or(self.host == host, |suffix| host.ends_with(suffix))
+        self.host.strip_prefix('*').map_or(self.host == host, |part| host.contains(part))
     }
 
     pub(super) fn shares_host(&self, other: &Self) -> bool {
