@@ -1,0 +1,89 @@
+//! The headers that a route sets and removes, in requests and in responses.
+
+use hyper::HeaderMap;
+use hyper::header::{
+    HeaderName, HeaderValue, REFERRER_POLICY, STRICT_TRANSPORT_SECURITY, TRAILER, X_CONTENT_TYPE_OPTIONS,
+    X_FRAME_OPTIONS,
+};
+use shoal_proto::model::Middleware;
+
+/// HSTS has no `includeSubDomains`, which would reach other sites.
+const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
+    (STRICT_TRANSPORT_SECURITY, "max-age=31536000"),
+    (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (X_FRAME_OPTIONS, "SAMEORIGIN"),
+    (REFERRER_POLICY, "strict-origin-when-cross-origin"),
+];
+
+#[derive(Debug)]
+pub(crate) struct HeaderEdits {
+    /// An empty value removes the header.
+    request: Vec<(HeaderName, HeaderValue)>,
+    response: Vec<(HeaderName, HeaderValue)>,
+    has_security_headers: bool,
+    /// The identity headers of all the service's routes, because a task cannot tell which route a request took.
+    identity: Vec<String>,
+}
+
+impl HeaderEdits {
+    pub(crate) fn new(options: &Middleware, identity: &[String]) -> Self {
+        Self {
+            request: parse(&options.request_headers),
+            response: parse(&options.response_headers),
+            has_security_headers: options.security_headers,
+            identity: identity.to_vec(),
+        }
+    }
+
+    pub(crate) fn is_identity(&self, name: &str) -> bool {
+        self.identity.iter().any(|identity| reads_as(name, identity))
+    }
+
+    /// `identity` has the headers from the sign-in service.
+    pub(crate) fn edit_request(&self, headers: &mut HeaderMap, identity: HeaderMap) {
+        let is_edited = |name: &str| self.request.iter().any(|(edited, _)| reads_as(name, edited.as_str()));
+        remove_matching(headers, &|name| self.is_identity(name) || is_edited(name));
+        if !self.identity.is_empty() {
+            // Some servers merge trailers into the headers. hyper sends only those that this header announces.
+            headers.remove(TRAILER);
+        }
+        for (name, value) in self.request.iter().filter(|(_, value)| !value.is_empty()) {
+            headers.insert(name, value.clone());
+        }
+        headers.extend(identity);
+    }
+
+    pub(crate) fn edit_response(&self, headers: &mut HeaderMap, is_tls: bool) {
+        let is_allowed = |name: &HeaderName| is_tls || name != STRICT_TRANSPORT_SECURITY;
+        if self.has_security_headers {
+            for (name, value) in SECURITY_HEADERS.into_iter().filter(|(name, _)| is_allowed(name)) {
+                headers.entry(name).or_insert(HeaderValue::from_static(value));
+            }
+        }
+        for (name, value) in &self.response {
+            if value.is_empty() {
+                headers.remove(name);
+            } else if is_allowed(name) {
+                headers.insert(name, value.clone());
+            }
+        }
+    }
+}
+
+/// Admission has refused the names and values that are not valid.
+fn parse(headers: &[(String, String)]) -> Vec<(HeaderName, HeaderValue)> {
+    headers.iter().filter_map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?))).collect()
+}
+
+pub(crate) fn remove_matching(headers: &mut HeaderMap, matches: &dyn Fn(&str) -> bool) {
+    let names: Vec<HeaderName> = headers.keys().filter(|name| matches(name.as_str())).cloned().collect();
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+/// Returns whether a server could take one name for the other. CGI reads `_` as `-`, and PHP also reads `.` so.
+fn reads_as(name: &str, other: &str) -> bool {
+    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+    name.len() == other.len() && name.bytes().map(fold).eq(other.bytes().map(fold))
+}
