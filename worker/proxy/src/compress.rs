@@ -1,0 +1,182 @@
+//! Compresses responses. The encoder is flushed after each piece that the task sends, so nothing waits for more.
+
+use std::io::{self, Write};
+use std::mem::take;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use hyper::body::{Body as _, Frame};
+use hyper::header::{
+    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderValue,
+    VARY,
+};
+use hyper::{HeaderMap, StatusCode};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use zstd::stream::raw::CParameter;
+
+use crate::body::{Body, BodyError};
+use crate::forward::Reply;
+use crate::headers::items;
+use crate::limits::{COMPRESS_BYTES_MIN, COMPRESS_WINDOW_BITS, ENCODERS_MAX};
+
+static ENCODERS: Semaphore = Semaphore::const_new(ENCODERS_MAX);
+
+/// A later one is preferred.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Encoding {
+    Gzip,
+    Brotli,
+    Zstd,
+}
+
+impl Encoding {
+    /// Returns the best one of those to which the client gives the highest weight.
+    pub(crate) fn accepted(headers: &HeaderMap) -> Option<Self> {
+        let stated = |name: &str| {
+            items(headers, ACCEPT_ENCODING).find_map(|item| {
+                let (coding, weight) = item.split_once(';').unwrap_or((item, "q=1"));
+                let weight: f32 = weight.split_once('=')?.1.parse().ok()?;
+                coding.trim().eq_ignore_ascii_case(name).then_some((weight * 1000.0) as u16)
+            })
+        };
+        let weighted = |encoding: Self| (stated(encoding.name()).unwrap_or(0), encoding);
+        let for_any = (stated("gzip").or_else(|| stated("*")).unwrap_or(0), Self::Gzip);
+        let (weight, best) = for_any.max(weighted(Self::Brotli)).max(weighted(Self::Zstd));
+        (weight > 0 && Some(weight) >= stated("identity")).then_some(best)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Gzip => "gzip",
+            Self::Brotli => "br",
+            Self::Zstd => "zstd",
+        }
+    }
+}
+
+/// Compresses a task's response if that is useful and safe.
+pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
+    let status = reply.status();
+    let is_small = reply.body().size_hint().upper().is_some_and(|bytes| bytes < COMPRESS_BYTES_MIN);
+    let headers = reply.headers_mut();
+    let is_final = headers.contains_key(CONTENT_ENCODING)
+        || items(headers, CACHE_CONTROL).any(|item| item.eq_ignore_ascii_case("no-transform"));
+    // A 304 has no type, and its `Vary` replaces the cached one.
+    if is_final || !(is_text(headers) || status == StatusCode::NOT_MODIFIED) {
+        return;
+    }
+    if !items(headers, VARY).any(|item| item == "*" || item.eq_ignore_ascii_case("accept-encoding")) {
+        headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
+    }
+    if is_small || matches!(status.as_u16(), ..200 | 204 | 206 | 304) {
+        return;
+    }
+    let Some(encoding) = encoding else { return };
+    let Ok(permit) = ENCODERS.try_acquire() else { return };
+    let Ok(encoder) = Encoder::new(encoding) else { return };
+    headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.name()));
+    headers.remove(CONTENT_LENGTH);
+    headers.remove(ACCEPT_RANGES);
+    if let Some(tag) = headers.get_mut(ETAG)
+        && !tag.as_bytes().starts_with(b"W/")
+        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+    {
+        *tag = weak;
+    }
+    reply.body_mut().filter(|body| Compressed { body, encoder: Some(encoder), trailers: None, _permit: permit });
+}
+
+fn is_text(headers: &HeaderMap) -> bool {
+    let value = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let media_type = value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    match media_type.split_once('/').unwrap_or_default() {
+        ("text", subtype) => subtype != "event-stream",
+        ("application", "json" | "x-ndjson" | "javascript" | "x-javascript" | "xml" | "yaml" | "wasm")
+        | ("font", "ttf" | "otf") => true,
+        (_, subtype) => !subtype.starts_with("grpc") && (subtype.ends_with("+json") || subtype.ends_with("+xml")),
+    }
+}
+
+enum Encoder {
+    Gzip(GzEncoder<Vec<u8>>),
+    Brotli(Box<brotli::CompressorWriter<Vec<u8>>>),
+    Zstd(zstd::Encoder<'static, Vec<u8>>),
+}
+
+impl Encoder {
+    /// The levels are low, because the encoder shares its thread with other requests.
+    fn new(encoding: Encoding) -> io::Result<Self> {
+        Ok(match encoding {
+            Encoding::Gzip => Self::Gzip(GzEncoder::new(Vec::new(), Compression::new(4))),
+            Encoding::Brotli => {
+                Self::Brotli(Box::new(brotli::CompressorWriter::new(Vec::new(), 4096, 4, COMPRESS_WINDOW_BITS)))
+            }
+            Encoding::Zstd => {
+                let mut encoder = zstd::Encoder::new(Vec::new(), 2)?;
+                encoder.set_parameter(CParameter::WindowLog(COMPRESS_WINDOW_BITS))?;
+                Self::Zstd(encoder)
+            }
+        })
+    }
+
+    fn writer(&mut self) -> &mut dyn Write {
+        match self {
+            Self::Gzip(encoder) => encoder,
+            Self::Brotli(encoder) => encoder,
+            Self::Zstd(encoder) => encoder,
+        }
+    }
+
+    fn encode(&mut self, data: &[u8]) -> io::Result<Vec<u8>> {
+        self.writer().write_all(data)?;
+        self.writer().flush()?;
+        Ok(take(match self {
+            Self::Gzip(encoder) => encoder.get_mut(),
+            Self::Brotli(encoder) => encoder.get_mut(),
+            Self::Zstd(encoder) => encoder.get_mut(),
+        }))
+    }
+
+    fn finish(mut self, data: &[u8]) -> io::Result<Vec<u8>> {
+        self.writer().write_all(data)?;
+        match self {
+            Self::Gzip(encoder) => encoder.finish(),
+            Self::Brotli(encoder) => Ok(encoder.into_inner()),
+            Self::Zstd(encoder) => encoder.finish(),
+        }
+    }
+}
+
+struct Compressed {
+    body: Body,
+    /// `None` after the last data.
+    encoder: Option<Encoder>,
+    trailers: Option<HeaderMap>,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl hyper::body::Body for Compressed {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        let Some(encoder) = &mut this.encoder else {
+            return Poll::Ready(this.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))));
+        };
+        let frame = ready!(Pin::new(&mut this.body).poll_frame(context)).transpose()?;
+        let output = match frame.as_ref().and_then(Frame::data_ref) {
+            Some(data) if !this.body.is_end_stream() => Some(encoder.encode(data)),
+            last => this.encoder.take().map(|encoder| encoder.finish(last.map_or(&[], |data| data))),
+        };
+        this.trailers = frame.and_then(|frame| frame.into_trailers().ok());
+        Poll::Ready(output.map(|bytes| Ok(Frame::data(bytes.map_err(|_| BodyError::Broken)?.into()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.encoder.is_none() && self.trailers.is_none()
+    }
+}
