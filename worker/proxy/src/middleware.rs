@@ -1,0 +1,151 @@
+//! Takes a request through its route's middleware. Routes without any never come here.
+//!
+//! After the subnets and the redirect to HTTPS, the order is: the rate limit, `redirect-to`, basic authentication, forward
+//! authentication, request headers, the size limit, the task, response headers and compression. So a request that is not
+//! admitted wakes no service, and a route cannot change what the sign-in service is told.
+
+use std::sync::Arc;
+
+use hyper::header::{AUTHORIZATION, RETRY_AFTER};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method, Request, StatusCode};
+use shoal_proto::model::Redirect;
+
+use crate::body::Body;
+use crate::compress::{self, Encoding};
+use crate::forward::{Forward, Reply, Upgrade};
+use crate::forward_auth::AuthRequest;
+use crate::matched::Matched;
+use crate::page::{self, Answer, Pages};
+use crate::state::Peer;
+use crate::stats::Record;
+use crate::table::{Chain, Rule};
+use crate::{path, silence};
+
+/// A request that has passed the steps which need the table.
+pub(crate) struct Exchange {
+    rule: Arc<Rule>,
+    chain: Arc<Chain>,
+    is_tls: bool,
+    auth: Option<AuthRequest>,
+}
+
+impl Exchange {
+    pub(crate) fn begin(
+        matched: &Matched<'_>,
+        rule: &Arc<Rule>,
+        chain: &Arc<Chain>,
+        head: &mut Parts,
+    ) -> Result<Box<Self>, Answer> {
+        let is_tls = matched.origin.is_tls;
+        let pages = Pages { wants_html: page::wants_html(&head.headers), custom: rule.page(&matched.table.settings) };
+        match admit(matched, chain, head, pages) {
+            Ok(auth) => Ok(Box::new(Self { rule: Arc::clone(rule), chain: Arc::clone(chain), is_tls, auth })),
+            Err(answer) => {
+                let mut reply = pages.reply(answer);
+                chain.headers.edit_response(reply.headers_mut(), is_tls);
+                Err(reply.into())
+            }
+        }
+    }
+
+    pub(crate) async fn run(
+        mut self: Box<Self>,
+        peer: &Peer,
+        request: Request<Body>,
+        upgrade: Option<Upgrade>,
+        record: &mut Record,
+    ) -> Reply {
+        let wants_html = page::wants_html(request.headers());
+        let may_compress = self.chain.options.compress && request.method() != Method::HEAD;
+        let encoding = if may_compress { Encoding::accepted(request.headers()) } else { None };
+        let mut reply = self.forward(peer, request, upgrade, record).await.unwrap_or_else(|answer| {
+            Pages { wants_html, custom: self.rule.page(&peer.shared.table.load().settings) }.reply(answer)
+        });
+        self.chain.headers.edit_response(reply.headers_mut(), self.is_tls);
+        if self.chain.options.compress && !reply.body().is_text() {
+            compress::apply(&mut reply, encoding);
+        }
+        reply
+    }
+
+    async fn forward(
+        &mut self,
+        peer: &Peer,
+        mut request: Request<Body>,
+        upgrade: Option<Upgrade>,
+        record: &mut Record,
+    ) -> Result<Reply, Answer> {
+        let Self { rule, chain, auth, .. } = self;
+        if let Some(users) = &rule.users {
+            users.check(request.headers_mut().remove(AUTHORIZATION)).await?;
+        }
+        let identity = match auth.take() {
+            Some(auth) => {
+                let headers = request.headers().clone();
+                Box::pin(auth.send(chain, headers, peer.thread, record)).await?
+            }
+            None => HeaderMap::new(),
+        };
+        chain.headers.edit_request(request.headers_mut(), identity);
+        request.body_mut().limit(rule.options.max_body)?;
+        let forward = Forward { rule, thread: peer.thread, record, upgrade };
+        Ok(match chain.options.timeout {
+            Some(limit) => {
+                peer.activity.allow_silence(limit);
+                Box::pin(silence::forward(forward, request, limit)).await?
+            }
+            None => forward.run(request).await?,
+        })
+    }
+}
+
+/// Rewrites the request for the task, and returns what the sign-in service is to be asked.
+fn admit(
+    matched: &Matched<'_>,
+    chain: &Chain,
+    head: &mut Parts,
+    pages: Pages<'_>,
+) -> Result<Option<AuthRequest>, Answer> {
+    matched.screen()?;
+    if let Some(limiter) = &chain.limiter
+        && let Err(wait) = limiter.take(matched.origin.address)
+    {
+        let mut reply = pages.error(StatusCode::TOO_MANY_REQUESTS, None);
+        reply.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
+        return Err(reply.into());
+    }
+    if let Some(target) = &chain.options.redirect_to {
+        return Err(redirect(matched, target, &head.method));
+    }
+    matched.rewrite(head)?;
+    let auth = chain.options.forward_auth.as_ref();
+    Ok(auth.map(|auth| AuthRequest::new(matched, auth, &head.method)).transpose()?)
+}
+
+fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer {
+    let (address, fragment) = target.location.split_at(target.location.find('#').unwrap_or(target.location.len()));
+    let mut location = address.to_owned();
+    if target.keeps_path {
+        location.push_str(&matched.normal[matched.rule.route.path.len()..]);
+    }
+    if location.is_empty() {
+        location.push('/');
+    }
+    // The request must not choose the host.
+    if path::names_host(&location) {
+        return StatusCode::BAD_REQUEST.into();
+    }
+    if let Some(query) = matched.uri.query() {
+        location.push(if location.contains('?') { '&' } else { '?' });
+        location.push_str(query);
+    }
+    // After 301 and 302, clients would turn a POST into a GET.
+    let is_read = method == Method::GET || method == Method::HEAD;
+    let status = match StatusCode::from_u16(target.status).unwrap_or(StatusCode::FOUND) {
+        StatusCode::MOVED_PERMANENTLY if !is_read => StatusCode::PERMANENT_REDIRECT,
+        StatusCode::FOUND if !is_read => StatusCode::TEMPORARY_REDIRECT,
+        status => status,
+    };
+    page::redirect(status, location + fragment)
+}
