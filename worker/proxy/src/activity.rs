@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::head_scan::HeadScan;
+use crate::limits::STALL_TIME;
 
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
@@ -23,6 +25,19 @@ pub(crate) struct Activity {
     pub(crate) has_length: AtomicBool,
     /// The size of the last request's body, or `u64::MAX` if it is chunked or a tunnel may follow.
     pub(crate) body_bytes: AtomicU64,
+    /// The longest `timeout` of the routes that the connection has used, in seconds.
+    longest_timeout: AtomicU64,
+}
+
+impl Activity {
+    pub(crate) fn allow_silence(&self, limit: Duration) {
+        self.longest_timeout.fetch_max(limit.as_secs(), Relaxed);
+    }
+
+    /// Returns how long the connection may carry no data while it has open requests.
+    pub(crate) fn stall_time(&self) -> Duration {
+        STALL_TIME.max(Duration::from_secs(self.longest_timeout.load(Relaxed)))
+    }
 }
 
 /// A request is open until this is dropped.

@@ -1,10 +1,12 @@
 //! The body of a request or response as it passes through. Nothing is buffered.
 
 use std::future::poll_fn;
+use std::mem::take;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use shoal_spawn::boxed;
 use tokio::runtime::Handle;
@@ -32,37 +34,60 @@ pub(crate) trait Guard: Unpin {
 
 impl Guard for () {}
 
+#[derive(Default)]
+enum Source {
+    #[default]
+    Empty,
+    Text(Bytes),
+    Stream(Incoming),
+    Filter(Pin<Box<dyn hyper::body::Body<Data = Bytes, Error = BodyError> + Send>>),
+}
+
 /// `guard` is dropped when the body has been sent or abandoned.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Body<G = ()> {
-    stream: Option<Incoming>,
-    text: Option<Bytes>,
-    pub(crate) bytes_left: Option<u64>,
+    source: Source,
+    bytes_left: Option<u64>,
     is_request: bool,
     pub(crate) guard: G,
 }
 
-impl<G: Default> Body<G> {
+impl<G: Guard + Default> Body<G> {
+    fn new(source: Source, is_request: bool) -> Self {
+        Self { source, bytes_left: None, is_request, guard: G::default() }
+    }
+
     pub(crate) fn request(stream: Incoming) -> Self {
-        let mut body = Self::response(stream);
-        body.is_request = true;
-        body
+        Self::new(Source::Stream(stream), true)
     }
 
     pub(crate) fn response(stream: Incoming) -> Self {
-        let mut body = Self::default();
-        body.stream = Some(stream);
-        body
+        Self::new(Source::Stream(stream), false)
     }
 
-    pub(crate) fn text(text: String) -> Self {
-        let mut body = Self::default();
-        body.text = Some(text.into());
-        body
+    pub(crate) fn text(text: Bytes) -> Self {
+        Self::new(Source::Text(text), false)
     }
 
     pub(crate) fn is_text(&self) -> bool {
-        self.text.is_some()
+        matches!(self.source, Source::Text(_))
+    }
+
+    /// Fails at once if the body is known to be larger, and otherwise when the limit is passed.
+    pub(crate) fn limit(&mut self, bytes: Option<u64>) -> Result<(), StatusCode> {
+        if bytes.is_some_and(|limit| self.size_hint().lower() > limit) {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        self.bytes_left = bytes;
+        Ok(())
+    }
+
+    /// Passes the frames through the body that `wrap` returns. The limit and the guard see its output.
+    pub(crate) fn filter<F>(&mut self, wrap: impl FnOnce(Body) -> F)
+    where
+        F: hyper::body::Body<Data = Bytes, Error = BodyError> + Send + 'static,
+    {
+        self.source = Source::Filter(Box::pin(wrap(Body::new(take(&mut self.source), self.is_request))));
     }
 }
 
@@ -70,7 +95,8 @@ impl<G: Default> Body<G> {
 impl<G> Drop for Body<G> {
     fn drop(&mut self) {
         if self.is_request
-            && let Some(stream) = self.stream.take_if(|stream| !stream.is_end_stream())
+            && let Source::Stream(stream) = take(&mut self.source)
+            && !stream.is_end_stream()
             && let Ok(runtime) = Handle::try_current()
         {
             runtime.spawn(boxed(timeout(DISCARD_TIME, discard(stream))));
@@ -92,10 +118,17 @@ impl<G: Guard> hyper::body::Body for Body<G> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let Some(stream) = &mut self.stream else {
-            return Poll::Ready(self.text.take().map(|text| Ok(Frame::data(text))));
+        let polled = match &mut self.source {
+            Source::Empty => return Poll::Ready(None),
+            Source::Text(text) => {
+                let frame = Frame::data(take(text));
+                self.source = Source::Empty;
+                return Poll::Ready(Some(Ok(frame)));
+            }
+            Source::Stream(stream) => Pin::new(stream).poll_frame(context).map_err(|_| BodyError::Broken),
+            Source::Filter(filter) => filter.as_mut().poll_frame(context),
         };
-        let Poll::Ready(frame) = Pin::new(stream).poll_frame(context) else {
+        let Poll::Ready(frame) = polled else {
             self.guard.on_wait(context);
             return Poll::Pending;
         };
@@ -111,12 +144,20 @@ impl<G: Guard> hyper::body::Body for Body<G> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.as_ref().map_or(self.text.is_none(), Incoming::is_end_stream)
+        match &self.source {
+            Source::Empty => true,
+            Source::Text(_) => false,
+            Source::Stream(stream) => stream.is_end_stream(),
+            Source::Filter(filter) => filter.is_end_stream(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.stream
-            .as_ref()
-            .map_or_else(|| SizeHint::with_exact(self.text.as_ref().map_or(0, Bytes::len) as u64), Incoming::size_hint)
+        match &self.source {
+            Source::Empty => SizeHint::with_exact(0),
+            Source::Text(text) => SizeHint::with_exact(text.len() as u64),
+            Source::Stream(stream) => stream.size_hint(),
+            Source::Filter(filter) => filter.size_hint(),
+        }
     }
 }

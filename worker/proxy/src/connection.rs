@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::activity::{Activity, Watched};
 use crate::limits::{
-    HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STALL_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
+    HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
 };
 use crate::state::{Origin, Peer, Shared};
 use crate::tls::Acceptors;
@@ -120,7 +120,7 @@ async fn watch(peer: &Peer, first_request: Instant, close: oneshot::Sender<()>, 
 async fn until_quiet(activity: &Activity) {
     let mut idle = Duration::ZERO;
     let mut stalled = Duration::ZERO;
-    while idle < IDLE_TIME && stalled < STALL_TIME {
+    while idle < IDLE_TIME && stalled < activity.stall_time() {
         let finished = activity.finished.load(Relaxed);
         sleep(WATCH_INTERVAL).await;
         idle = if activity.started.load(Relaxed) == finished { idle + WATCH_INTERVAL } else { Duration::ZERO };

@@ -54,12 +54,14 @@ impl Guard for Guards {
 
 pub(crate) type Reply = Response<Body<Guards>>;
 
+/// The client's side of a WebSocket or another upgrade, and the protocols that it offers.
+pub(crate) type Upgrade = (OnUpgrade, HeaderValue);
+
 pub(crate) struct Forward<'a> {
     pub(crate) rule: &'a Rule,
     pub(crate) thread: usize,
     pub(crate) record: &'a mut Record,
-    /// The client's side of a WebSocket or another upgrade, and the protocols that it offers.
-    pub(crate) upgrade: Option<(OnUpgrade, HeaderValue)>,
+    pub(crate) upgrade: Option<Upgrade>,
 }
 
 impl<'a> Forward<'a> {
@@ -133,7 +135,7 @@ impl<'a> Forward<'a> {
         if self.rule.options.h2c && self.upgrade.is_none() {
             let host = request.headers_mut().remove(HOST).ok_or(StatusCode::BAD_REQUEST)?;
             let uri = hyper::http::uri::Builder::from(std::mem::take::<Uri>(request.uri_mut()))
-                .scheme("http")
+                .scheme(if self.rule.upstream.trust.is_some() { "https" } else { "http" })
                 .authority(host.as_bytes());
             *request.uri_mut() = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
             *request.version_mut() = Version::HTTP_2;
@@ -209,10 +211,10 @@ impl<'a> Forward<'a> {
             let is_reused = connection.is_some();
             if !is_reused {
                 let is_last = fallback.is_none() && tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
-                match Box::pin(lease.connect(is_http2, if is_last { 5 * CONNECT_TIME } else { CONNECT_TIME })).await {
+                let limit = if is_last { 5 * CONNECT_TIME } else { CONNECT_TIME };
+                match Box::pin(lease.connect(upstream.trust.as_deref(), is_http2, limit)).await {
                     Ok(connected) => connection = Some(connected),
-                    // A host that cannot be reached says nothing about the version.
-                    Err(error) => Observation::abort(observation, error.kind() == ErrorKind::ConnectionRefused),
+                    Err(error) => Observation::abort(observation, is_fault_of_task(error.kind())),
                 }
             }
             if let Some(connection) = connection {
@@ -266,6 +268,11 @@ fn copy_head(request: &Request<Body>) -> Request<Body> {
     *copy.version_mut() = request.version();
     *copy.headers_mut() = request.headers().clone();
     copy
+}
+
+/// A host that cannot be reached says nothing about the version. A failed TLS handshake is `InvalidData`.
+fn is_fault_of_task(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::InvalidData)
 }
 
 fn status_of(error: &hyper::Error) -> StatusCode {

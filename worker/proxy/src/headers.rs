@@ -1,6 +1,6 @@
 //! Checks a request's headers, and rewrites those that belong to one hop.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use hyper::header::{CONNECTION, COOKIE, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
 use hyper::http::request::Parts;
@@ -12,7 +12,7 @@ use crate::state::Origin;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
@@ -40,16 +40,22 @@ pub(crate) fn check(head: &Parts, has_length: bool) -> Result<HeaderValue, Statu
     .ok_or(StatusCode::BAD_REQUEST)
 }
 
+/// Returns the host, and the port with its colon.
+pub(crate) fn split_authority(authority: &HeaderValue) -> (&str, &str) {
+    let text = authority.to_str().unwrap_or_default();
+    let end = if text.starts_with('[') { text.find(']').map(|bracket| bracket + 1) } else { text.find(':') };
+    text.split_at(end.unwrap_or(text.len()))
+}
+
 /// Returns the host of an authority, in lower case.
 pub(crate) fn host_name(authority: &HeaderValue) -> Result<String, StatusCode> {
-    let text = authority.to_str().unwrap_or_default();
-    let (host, port) = text.split_once(':').unwrap_or((text, ""));
-    if host.starts_with('[') {
-        return Err(StatusCode::NOT_FOUND);
-    }
-    let is_valid = !host.is_empty()
-        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'))
-        && port.bytes().all(|byte| byte.is_ascii_digit());
+    let (host, port) = split_authority(authority);
+    let is_host = match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
+        None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')),
+    };
+    let is_port = port.strip_prefix(':').is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
+    let is_valid = !host.is_empty() && is_host && (port.is_empty() || is_port);
     if is_valid {
         Ok(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase())
     } else {
@@ -77,7 +83,7 @@ pub(crate) fn stated_origin(
     Ok(Origin::new(address, items(headers, FORWARDED_PROTO).next_back().map_or(peer.is_tls, is_secure)))
 }
 
-fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &str> {
+pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &str> {
     let values = headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     values.map(|item| str::from_utf8(item).unwrap_or_default().trim())
 }

@@ -3,28 +3,39 @@
 //! The daemon passes it the listening sockets and the route table over a Unix socket ([`control`]). It reads no file and
 //! keeps serving while the daemon is away. Each connection stays on one thread, with that thread's connections to tasks.
 //!
-//! A request goes from `connection` to `request`, which finds its route in `table` and applies the options, and then to
-//! `forward`, which picks a task from `upstream`. `canary` and `gauge` count the requests that the leader wants to know about.
+//! A request goes from `connection` to `request`, which finds its route in `table`, through `middleware` if the route has
+//! any, and then to `forward`, which picks a task from `upstream`. `canary` and `gauge` count the requests that the
+//! leader wants to know about.
 #![forbid(unsafe_code)]
 
 mod activity;
 mod auth;
 mod body;
 mod canary;
+mod compress;
 mod connection;
 pub mod control;
 mod forward;
+mod forward_auth;
 mod gauge;
 mod head_scan;
+mod header_edits;
 mod headers;
 mod limits;
+mod matched;
+mod middleware;
+mod page;
 mod path;
+mod pause;
 mod proxy_protocol;
+mod rate_limit;
 mod request;
 mod server;
+mod silence;
 mod state;
 mod stats;
 mod table;
+mod task_tls;
 mod tls;
 mod upstream;
 

@@ -27,7 +27,8 @@ pub(crate) const HEADER_TIME: Duration = Duration::from_secs(10);
 /// From a response to the end of the next request's headers. Load balancers commonly wait 60 s.
 pub(crate) const IDLE_TIME: Duration = Duration::from_secs(75);
 
-/// How long a connection with an open request may carry no data. It does not apply to WebSockets.
+/// How long a connection with an open request may carry no data, unless a route's `timeout` is longer. It does not apply
+/// to WebSockets.
 pub(crate) const STALL_TIME: Duration = Duration::from_secs(300);
 
 /// How often a connection is compared with those two limits.
@@ -104,6 +105,34 @@ pub const LATENCY_BOUNDS_MS: [u32; 12] = [1, 5, 10, 25, 50, 100, 250, 500, 1000,
 
 /// The password checks of a service that may wait. bcrypt is slow on purpose, and they share one thread.
 pub(crate) const PASSWORD_CHECKS_MAX: usize = 64;
+
+/// How long a sign-in service may take to answer, as in Traefik, and the size of its answer's body, which is buffered.
+pub(crate) const AUTH_TIME: Duration = Duration::from_secs(30);
+pub(crate) const AUTH_BODY_BYTES_MAX: u64 = 256 << 10;
+
+/// The clients of one route that have a token bucket of their own. Each takes up to 80 bytes.
+pub(crate) const RATE_CLIENTS_MAX: usize = 65_536;
+
+/// How often the buckets that are full again are removed.
+pub(crate) const RATE_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The requests that wait for one paused host. Others get the maintenance page at once.
+pub(crate) const HELD_REQUESTS_MAX: usize = 1000;
+
+/// How often an error page can repeat the message. A small page could otherwise grow to many megabytes.
+pub(crate) const PAGE_MESSAGES_MAX: usize = 10;
+
+/// A smaller response fits in one packet anyway. Traefik has the same limit.
+pub(crate) const COMPRESS_BYTES_MIN: u64 = 1024;
+
+/// The window of Brotli and zstd, as a power of two. It keeps an encoder at about a megabyte.
+pub(crate) const COMPRESS_WINDOW_BITS: u32 = 17;
+
+/// The responses that are compressed at once. Further ones pass as they are.
+pub(crate) const ENCODERS_MAX: usize = 256;
+
+/// How long the TLS handshake with a task may take.
+pub(crate) const TASK_HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 
 /// The size of a message between the daemon and the proxy.
 pub(crate) const MESSAGE_BYTES_MAX: u32 = 128 << 20;

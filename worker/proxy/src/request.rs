@@ -1,5 +1,5 @@
-//! Finds a request's route and applies its options, in this order: ACME challenges, allowed subnets, redirects,
-//! authentication, and the size limit.
+//! Finds a request's route and applies its options, in this order: ACME challenges, a pause, allowed subnets, redirects,
+//! authentication, and the size limit. A route with middleware continues in `middleware`.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -8,19 +8,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION, UPGRADE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
-};
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
-use hyper::{Request, Response, StatusCode, Uri, Version};
+use hyper::{Method, Request, StatusCode, Version};
 use shoal_proto::model::{ProxySettings, normalize_path};
 
 use crate::activity::OpenRequest;
 use crate::body::Body;
 use crate::forward::{Forward, Reply};
 use crate::limits::LOG_TEXT_BYTES;
+use crate::matched::Matched;
+use crate::middleware::Exchange;
+use crate::page::{self, Answer, Pages};
+use crate::pause::{Hold, Pause};
 use crate::state::{Origin, Peer};
-use crate::stats::{AccessLog, CLIENT_LEFT, Record};
+use crate::stats::{AccessLog, CLIENT_LEFT, Counters, Record};
 use crate::table::{Host, Rule};
 use crate::{headers, path};
 
@@ -51,11 +53,11 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     let body_bytes = if request.headers().contains_key(UPGRADE) { None } else { request.body().size_hint().exact() };
     peer.activity.body_bytes.store(body_bytes.unwrap_or(u64::MAX), Relaxed);
     if request.method().as_str().len() > LOG_TEXT_BYTES {
-        return Ok(error_page(StatusCode::NOT_IMPLEMENTED));
+        return Ok(page::plain(StatusCode::NOT_IMPLEMENTED));
     }
     if request.uri().path() == HEALTH_PATH && request.body().is_end_stream() {
         peer.activity.has_length.store(false, Relaxed);
-        return Ok(error_page(StatusCode::OK));
+        return Ok(page::plain(StatusCode::OK));
     }
     let mut logged = Logged { log: &peer.shared.log, record: None, status: None };
     let record = logged.record.insert(Record {
@@ -68,44 +70,64 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         failed: Vec::new(),
     });
     let has_body = !request.body().is_end_stream();
+    let is_head = request.method() == Method::HEAD;
+    let wants_html = page::wants_html(request.headers());
     let outcome = respond(&peer, request, record).await;
-    let is_malformed = matches!(outcome, Err(StatusCode::BAD_REQUEST));
-    let mut reply = outcome.unwrap_or_else(error_page);
+    let is_malformed = matches!(outcome, Err(Answer::Error(StatusCode::BAD_REQUEST)));
+    let mut reply = outcome.unwrap_or_else(|answer| {
+        let table = peer.shared.table.load();
+        // A route that has the swarm's page has middleware, which has already made its reply.
+        let custom = if record.route.is_none() { table.settings.error_page.as_deref() } else { None };
+        Pages { wants_html, custom }.reply(answer)
+    });
     // The client may not send a body that was not asked for.
     let is_body_refused = has_body && reply.body().is_text();
     if !is_http2 && (is_malformed || is_body_refused || *peer.shared.is_stopping.borrow()) {
         reply.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+    }
+    // hyper omits the body only in HTTP/1.
+    if is_http2 && is_head && reply.body().is_text() {
+        *reply.body_mut() = Body::default();
     }
     logged.status = Some(reply.status());
     reply.body_mut().guard.request = Some(open);
     Ok(reply)
 }
 
-async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -> Result<Reply, StatusCode> {
+async fn respond(peer: &Peer, request: Request<Incoming>, record: &mut Record) -> Result<Reply, Answer> {
     let (mut head, mut body) = request.map(Body::<()>::request).into_parts();
     let upgrade = head.extensions.remove().zip(headers::upgrade(&head.headers));
-    let rule = match route(peer, &mut head, record)? {
-        Routed::To(rule) => rule,
-        Routed::Answered(reply) => return Ok(*reply),
+    let rule = loop {
+        match route(peer, &mut head, record)? {
+            Routed::To(rule) => break rule,
+            Routed::Through(exchange) => {
+                return Ok(Box::pin(exchange.run(peer, Request::from_parts(head, body), upgrade, record)).await);
+            }
+            Routed::Held(hold) => {
+                // The pause is no part of the tasks' latency, or of the wait for a task.
+                if Box::pin(hold.wait()).await {
+                    record.start = Instant::now();
+                }
+            }
+        }
     };
     if let Some(users) = &rule.users {
         Box::pin(users.check(head.headers.remove(AUTHORIZATION))).await?;
     }
-    if rule.options.max_body.is_some_and(|limit| body.size_hint().lower() > limit) {
-        return Err(StatusCode::PAYLOAD_TOO_LARGE);
-    }
-    body.bytes_left = rule.options.max_body;
+    body.limit(rule.options.max_body)?;
     let request = Request::from_parts(head, body);
-    Forward { rule: &rule, thread: peer.thread, record, upgrade }.run(request).await
+    Ok(Forward { rule: &rule, thread: peer.thread, record, upgrade }.run(request).await?)
 }
 
 enum Routed {
     To(Arc<Rule>),
-    Answered(Box<Reply>),
+    Through(Box<Exchange>),
+    /// The request is unchanged, and is routed again after the wait.
+    Held(Hold),
 }
 
 /// Also rewrites the target and the headers for the task.
-fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, StatusCode> {
+fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, Answer> {
     let table = peer.shared.table.load();
     let settings = &table.settings;
     let authority = headers::check(head, peer.activity.has_length.swap(false, Relaxed))?;
@@ -122,36 +144,47 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, S
 
     let host = table.host(&name).ok_or(StatusCode::NOT_FOUND)?;
     if let Some(answer) = challenge_answer(host, &normal) {
-        return Ok(Routed::Answered(Box::new(page(StatusCode::OK, answer))));
+        return Err(page::text(StatusCode::OK, answer).into());
+    }
+    if let Some(pause) = &host.pause {
+        let rule = host.rule(&normal).map(|rule| &**rule);
+        if rule.is_none_or(|rule| rule.allows(origin.address)) {
+            // These counters are never read, so that a pause raises no alert.
+            record.route = rule.map(|rule| Counters::new(&rule.service.name, rule.route.to_string()));
+            head.uri = uri.clone();
+            let hold = pause.hold(record.start).ok_or_else(|| maintenance(pause, rule, settings, head, &origin))?;
+            return Ok(Routed::Held(hold));
+        }
     }
     let rule = path::find_rule(host, &normal)?;
     record.route = Some(Arc::clone(&rule.counters));
-    let allowed = &rule.options.allow;
-    if !allowed.is_empty() && !allowed.iter().any(|subnet| subnet.contains(origin.address)) {
-        return Err(StatusCode::FORBIDDEN);
-    }
-    let with_query = |path: &str| uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
-    if let Some(site) = redirection(rule, &name, &authority, &origin, settings) {
-        let mut reply = error_page(StatusCode::PERMANENT_REDIRECT);
-        reply
-            .headers_mut()
-            .insert(LOCATION, (site + &with_query(uri.path())).try_into().map_err(|_| StatusCode::BAD_REQUEST)?);
-        return Ok(Routed::Answered(Box::new(reply)));
-    }
-
-    headers::rewrite_request(head, authority, &origin, is_trusted);
-    let forwarded = path::for_task(host, rule, uri.path(), &normal);
-    if rule.options.strip_prefix && !rule.route.path.is_empty() {
-        head.headers.insert(
-            headers::FORWARDED_PREFIX,
-            rule.route.path.as_str().try_into().map_err(|_| StatusCode::BAD_REQUEST)?,
-        );
-    }
-    head.uri = match uri.path_and_query() {
-        Some(target) if forwarded == uri.path() => Uri::from(target.clone()),
-        _ => with_query(forwarded).try_into().map_err(|_| StatusCode::BAD_REQUEST)?,
+    let matched = Matched {
+        table: &table,
+        host,
+        rule,
+        origin: &origin,
+        is_trusted,
+        authority: &authority,
+        name: &name,
+        uri: &uri,
+        normal: &normal,
     };
+    if let Some(chain) = &rule.chain {
+        return Exchange::begin(&matched, rule, chain, head).map(Routed::Through);
+    }
+    matched.screen()?;
+    matched.rewrite(head)?;
     Ok(Routed::To(Arc::clone(rule)))
+}
+
+fn maintenance(pause: &Pause, rule: Option<&Rule>, settings: &ProxySettings, head: &Parts, origin: &Origin) -> Reply {
+    let custom = rule.map_or(settings.error_page.as_deref(), |rule| rule.page(settings));
+    let pages = Pages { wants_html: page::wants_html(&head.headers), custom };
+    let mut reply = pages.error(StatusCode::SERVICE_UNAVAILABLE, Some(pause.message()));
+    if let Some(chain) = rule.and_then(|rule| rule.chain.as_ref()) {
+        chain.headers.edit_response(reply.headers_mut(), origin.is_tls);
+    }
+    reply
 }
 
 fn shortened(text: &str) -> &str {
@@ -164,47 +197,4 @@ fn challenge_answer(host: &Host, path: &str) -> Option<String> {
     // A token has at least 128 bits, in base64url.
     (token.len() >= 22 && token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')))
         .then(|| format!("{token}.{thumbprint}"))
-}
-
-/// Returns the scheme and authority to redirect to. A client that named no port came through the default ones.
-fn redirection(
-    rule: &Rule,
-    host: &str,
-    authority: &HeaderValue,
-    origin: &Origin,
-    settings: &ProxySettings,
-) -> Option<String> {
-    let target = rule.options.redirect.as_deref().unwrap_or(host);
-    if target == host && (origin.is_tls || !rule.route.is_tls) {
-        return None;
-    }
-    let (scheme, port, default) = if origin.is_tls || rule.route.is_tls {
-        ("https", settings.https_port, 443)
-    } else {
-        ("http", settings.http_port, 80)
-    };
-    let is_translated = !authority.as_bytes().contains(&b':') && (origin.is_tls || settings.http_port != 80);
-    Some(if port == default || is_translated {
-        format!("{scheme}://{target}")
-    } else {
-        format!("{scheme}://{target}:{port}")
-    })
-}
-
-fn error_page(status: StatusCode) -> Reply {
-    let mut reply = page(status, format!("{status}\n"));
-    if status == StatusCode::UNAUTHORIZED {
-        reply
-            .headers_mut()
-            .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Restricted\", charset=\"UTF-8\""));
-    }
-    reply
-}
-
-fn page(status: StatusCode, text: String) -> Reply {
-    let mut reply = Response::new(Body::text(text));
-    *reply.status_mut() = status;
-    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    reply.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    reply
 }

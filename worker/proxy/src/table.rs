@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
@@ -10,8 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
-    HostRecord, LoadReport, ProxySettings, Route, RouteBackend, RouteKey, RouteRecord, RouteSpec, RouteTable,
-    ServiceId, ServiceRecord, Side, TaskId,
+    ForwardAuth, HostRecord, LoadReport, Middleware, ProxySettings, Route, RouteBackend, RouteKey, RouteRecord,
+    RouteSpec, RouteTable, ServiceId, ServiceRecord, Side, TaskId,
 };
 use tokio::sync::Notify;
 
@@ -19,7 +19,11 @@ use crate::auth::Users;
 use crate::canary::Split;
 use crate::control::Reply;
 use crate::gauge::Gauge;
+use crate::header_edits::HeaderEdits;
+use crate::pause::Pause;
+use crate::rate_limit::Limiter;
 use crate::stats::Counters;
+use crate::task_tls::Trust;
 use crate::upstream::{Backend, Upstream, opaque};
 
 #[derive(Debug, Default)]
@@ -39,6 +43,7 @@ pub(crate) struct Host {
     rules: Vec<Arc<Rule>>,
     pub(crate) record: Option<Arc<HostRecord>>,
     pub(crate) key: Option<Arc<CertifiedKey>>,
+    pub(crate) pause: Option<Arc<Pause>>,
 }
 
 /// A route with all that its requests need.
@@ -46,6 +51,14 @@ pub(crate) struct Host {
 pub(crate) struct Rule {
     pub(crate) route: Route,
     pub(crate) options: Arc<RouteSpec>,
+    pub(crate) service: Arc<ServiceRecord>,
+    pub(crate) chain: Option<Arc<Chain>>,
+    /// What replaces the route's path. It is empty if the path is stripped.
+    pub(crate) new_prefix: Option<String>,
+    /// A path that its task reads differently could pass a restriction, a sign-in service's rules or the new prefix.
+    pub(crate) is_strict: bool,
+    /// The longer paths that the same tasks serve on this host, behind other restrictions.
+    pub(crate) guarded_paths: Vec<String>,
     pub(crate) users: Option<Arc<Users>>,
     /// The name of the sticky cookie.
     pub(crate) cookie: Option<String>,
@@ -56,11 +69,24 @@ pub(crate) struct Rule {
     pub(crate) counters: Arc<Counters>,
 }
 
+/// A route's middleware.
+#[derive(Debug)]
+pub(crate) struct Chain {
+    pub(crate) options: Middleware,
+    pub(crate) headers: HeaderEdits,
+    pub(crate) limiter: Option<Arc<Limiter>>,
+}
+
+/// A port of the tasks, and the TLS that is spoken there.
+type Endpoint = (u16, Option<Arc<Trust>>);
+
 #[derive(Debug, Default)]
 struct Service {
     record: Arc<ServiceRecord>,
     rules: Vec<Arc<Rule>>,
-    upstreams: SortedMap<(u16, Side), Arc<Upstream>>,
+    upstreams: SortedMap<(Endpoint, Side), Arc<Upstream>>,
+    /// By the name of their secret.
+    users: SortedMap<String, Arc<Users>>,
     split: Option<Arc<Split>>,
     gauge: Option<Arc<Gauge>>,
     /// By the task's name, so that a slot's counters go on across updates.
@@ -81,9 +107,43 @@ impl Host {
     }
 }
 
+impl Rule {
+    pub(crate) fn allows(&self, client: IpAddr) -> bool {
+        self.options.allow.is_empty() || self.options.allow.iter().any(|subnet| subnet.contains(client))
+    }
+
+    /// Returns the user's replacement for the proxy's pages: the service's own, or else the swarm's.
+    pub(crate) fn page<'a>(&'a self, settings: &'a ProxySettings) -> Option<&'a str> {
+        let name = self.chain.as_ref()?.options.error_page.as_ref()?;
+        self.service.configs.get(name).or(settings.error_page.as_ref()).map(String::as_str)
+    }
+}
+
+impl Chain {
+    /// `identity` has the identity headers of all the service's routes. The buckets of `last` are kept if they still fit.
+    fn new(spec: &RouteSpec, identity: &[String], last: Option<&Self>) -> Option<Arc<Self>> {
+        if spec.middleware.is_none() && identity.is_empty() {
+            return None;
+        }
+        let options = spec.middleware.as_deref().cloned().unwrap_or_default();
+        let limiter = options.rate_limit.map(|limit| {
+            let known = last.and_then(|last| last.limiter.clone()).filter(|known| known.limit == limit);
+            known.unwrap_or_else(|| Arc::new(Limiter::new(limit)))
+        });
+        Some(Arc::new(Self { headers: HeaderEdits::new(&options, identity), limiter, options }))
+    }
+}
+
 impl Table {
     pub(crate) fn host(&self, name: &str) -> Option<&Host> {
-        self.hosts.get(name).or_else(|| self.hosts.get(&Route::wildcard_of(name)?))
+        let wildcard = || self.hosts.get(&Route::wildcard_of(name)?);
+        self.hosts.get(name).or_else(wildcard).or_else(|| self.hosts.get(Route::CATCH_ALL))
+    }
+
+    /// Returns one of a service's routes to a port, if possible the one for this path.
+    pub(crate) fn rule_of(&self, service: ServiceId, port: u16, path: &str) -> Option<&Arc<Rule>> {
+        let rules = self.services.get(&service)?.rules.iter().filter(|rule| rule.route.port == port);
+        rules.max_by_key(|rule| rule.route.matches(path).then_some(rule.route.path.len()))
     }
 
     /// Builds the next table. Adds the backends that it no longer has to `removed`.
@@ -111,13 +171,17 @@ impl Table {
                 // A missing or broken certificate does not replace one that works. `route ls` reports it.
                 host.key = parsed.or_else(|| before?.key.clone());
                 host.record = Some(Arc::clone(record));
+                host.pause = record.pause.as_ref().map(|pause| {
+                    let known = before.and_then(|before| before.pause.clone()).filter(|known| known.settings == *pause);
+                    known.unwrap_or_else(|| Arc::new(Pause::new(pause.clone())))
+                });
                 next.default_key = next.default_key.or_else(|| host.key.clone());
             }
         }
         next.hosts.values_mut().for_each(|host| host.rules.indirect_sort_by_key(|rule| Reverse(rule.route.path.len())));
         for (id, service) in &self.services {
-            for (port, upstream) in &service.upstreams {
-                if !next.services.get(id).is_some_and(|kept| kept.upstreams.contains_key(port)) {
+            for (key, upstream) in &service.upstreams {
+                if !next.services.get(id).is_some_and(|kept| kept.upstreams.contains_key(key)) {
                     removed.extend(upstream.backends.load().iter().cloned());
                 }
             }
@@ -169,6 +233,7 @@ impl Service {
         if record.is_measured {
             next.gauge = Some(self.gauge.clone().unwrap_or_else(|| Gauge::new(urgent)));
         }
+        next.add_users(self);
         next.add_rules(self);
         next
     }
@@ -185,8 +250,10 @@ impl Service {
                 last.tasks.get(name).cloned().unwrap_or_else(|| Counters::new(&self.record.name, name.clone()));
             self.tasks.insert(name.clone(), counters);
         }
-        for port in self.record.spec.routes.iter().map(|route| route.port).collect::<SortedSet<_>>() {
-            let upstream = last.upstreams.get(&(port, side)).cloned().unwrap_or_default();
+        let endpoints = routes(&self.record).map(|(route, spec)| (route.port, Trust::of(spec, &self.record)));
+        for (port, trust) in endpoints.collect::<SortedSet<Endpoint>>() {
+            let key = ((port, trust.clone()), side);
+            let upstream = last.upstreams.get(&key).cloned().unwrap_or_else(|| Upstream::new(trust));
             let known = upstream.backends.load_full();
             let all = backends.iter().map(|(id, task)| {
                 let address = SocketAddr::new(task.address, task.ports.get(&port).copied().unwrap_or(port));
@@ -200,32 +267,92 @@ impl Service {
                 }
             });
             removed.extend(upstream.set(all.collect()));
-            self.upstreams.insert((port, side), upstream);
+            self.upstreams.insert(key, upstream);
+        }
+    }
+
+    /// The parsed users remember the passwords that were checked, so they are kept while their file is the same.
+    fn add_users(&mut self, last: &Self) {
+        for name in specs(&self.record).iter().filter_map(|spec| spec.basic_auth.as_ref()) {
+            let file = users_file(&self.record, name);
+            let users = match last.users.get(name) {
+                Some(known) if users_file(&last.record, name) == file => Arc::clone(known),
+                _ => Users::parse(file),
+            };
+            self.users.insert(name.clone(), users);
         }
     }
 
     fn add_rules(&mut self, last: &Self) {
-        let ServiceRecord { name, spec, users, can_sleep, .. } = &*self.record;
-        // The parsed users remember the passwords that were checked.
-        let users = match last.rules.first() {
-            Some(rule) if *spec == last.record.spec && *users == last.record.users => rule.users.clone(),
-            _ => spec.basic_auth.as_ref().map(|_| Users::parse(users.reveal())),
+        let record = &self.record;
+        let known: HashMap<String, _> = last.rules.iter().map(|rule| (rule.route.to_string(), rule)).collect();
+        let middleware = specs(record).iter().filter_map(|spec| spec.middleware.as_ref());
+        let identity: SortedSet<&String> = middleware.flat_map(|options| &options.identity_headers).collect();
+        let identity: Vec<String> = identity.into_iter().cloned().collect();
+        let rule = |(route, spec): (&Route, &Arc<RouteSpec>)| {
+            let known = known.get(&route.to_string());
+            let endpoint = (route.port, Trust::of(spec, record));
+            let new_prefix = spec.middleware.as_ref().and_then(|options| options.replace_prefix.clone());
+            let mut guarded_paths = guarded_paths(record, route, spec);
+            let is_strict = !guarded_paths.is_empty() || new_prefix.is_some() || forward_auth(spec).is_some();
+            guarded_paths.retain(|path| path.len() > route.path.len());
+            Rule {
+                route: route.clone(),
+                options: Arc::clone(spec),
+                service: Arc::clone(record),
+                chain: Chain::new(spec, &identity, known.and_then(|known| known.chain.as_deref())),
+                new_prefix: new_prefix.or(spec.strip_prefix.then(String::new)),
+                is_strict,
+                guarded_paths,
+                users: spec.basic_auth.as_ref().map(|name| Arc::clone(&self.users[name])),
+                cookie: spec.sticky.then(|| format!("shoal_{}", opaque(&record.name))),
+                upstream: Arc::clone(&self.upstreams[&(endpoint.clone(), Side::Stable)]),
+                canary: self.split.clone().zip(self.upstreams.get(&(endpoint, Side::Canary)).cloned()),
+                gauge: self.gauge.clone(),
+                can_sleep: record.can_sleep,
+                counters: known.map_or_else(
+                    || Counters::new(&record.name, route.to_string()),
+                    |known| Arc::clone(&known.counters),
+                ),
+            }
         };
-        let known: HashMap<String, _> =
-            last.rules.iter().map(|rule| (rule.route.to_string(), Arc::clone(&rule.counters))).collect();
-        let rule = |route: &Route| Rule {
-            route: route.clone(),
-            options: Arc::clone(spec),
-            users: users.clone(),
-            cookie: spec.sticky.then(|| format!("shoal_{}", opaque(name))),
-            upstream: Arc::clone(&self.upstreams[&(route.port, Side::Stable)]),
-            canary: self.split.clone().zip(self.upstreams.get(&(route.port, Side::Canary)).cloned()),
-            gauge: self.gauge.clone(),
-            can_sleep: *can_sleep,
-            counters: known.get(&route.to_string()).cloned().unwrap_or_else(|| Counters::new(name, route.to_string())),
-        };
-        self.rules = spec.routes.iter().map(rule).map(Arc::new).collect();
+        self.rules = routes(record).map(rule).map(Arc::new).collect();
     }
+}
+
+/// If a record has overrides, they list all routes, and `spec` is only for older proxies.
+fn specs(record: &ServiceRecord) -> &[Arc<RouteSpec>] {
+    if record.overrides.is_empty() { std::slice::from_ref(&record.spec) } else { &record.overrides }
+}
+
+fn routes(record: &ServiceRecord) -> impl Iterator<Item = (&Route, &Arc<RouteSpec>)> {
+    specs(record).iter().flat_map(|spec| spec.routes.iter().map(move |route| (route, spec)))
+}
+
+/// A missing file is empty, and admits nobody.
+fn users_file<'a>(record: &'a ServiceRecord, name: &str) -> &'a [u8] {
+    if record.overrides.is_empty() {
+        record.users.reveal()
+    } else {
+        record.secrets.get(name).map_or(&[], |file| file.reveal())
+    }
+}
+
+fn forward_auth(spec: &RouteSpec) -> Option<&ForwardAuth> {
+    spec.middleware.as_ref()?.forward_auth.as_ref()
+}
+
+/// Returns the paths on a route's host at which its service has a restriction that the route lacks.
+fn guarded_paths(record: &ServiceRecord, route: &Route, spec: &RouteSpec) -> Vec<String> {
+    let rate_limit = |spec: &RouteSpec| spec.middleware.as_ref()?.rate_limit;
+    let is_stricter = |other: &&Arc<RouteSpec>| {
+        (!other.allow.is_empty() && other.allow != spec.allow)
+            || (other.basic_auth.is_some() && other.basic_auth != spec.basic_auth)
+            || (forward_auth(other).is_some() && forward_auth(other) != forward_auth(spec))
+            || (rate_limit(other).is_some() && rate_limit(other) != rate_limit(spec))
+    };
+    let others = record.overrides.iter().filter(is_stricter).flat_map(|other| &other.routes);
+    others.filter(|other| other.host == route.host).map(|other| other.path.clone()).collect()
 }
 
 fn certified_key(pem: &[u8]) -> Option<Arc<CertifiedKey>> {

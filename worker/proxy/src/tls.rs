@@ -46,7 +46,9 @@ struct Resolver {
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let table = self.shared.table.load();
-        let key = hello.server_name().and_then(|name| table.host(name.trim_end_matches('.'))?.key.clone());
+        // Without a name, only the catch-all host matches.
+        let name = hello.server_name().unwrap_or_default().trim_end_matches('.');
+        let key = table.host(name).and_then(|host| host.key.clone());
         if key.is_none() && self.has_default { table.default_key.clone() } else { key }
     }
 }

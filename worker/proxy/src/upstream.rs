@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use ring::digest::{SHA256, digest};
 use rustix::net::sockopt;
 use shoal_proto::model::TaskId;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -26,14 +27,17 @@ use tokio::time::{sleep, timeout};
 use crate::body::Body;
 use crate::limits::{
     HEADER_BYTES_MAX, HOLD_TIME, KEEPALIVE_TIME, PENALTY_TIME, POOL_SIZE, PROBE_TIME, RESPONSE_HEADERS_MAX,
-    STREAM_WINDOW, THREADS_MAX,
+    STREAM_WINDOW, TASK_HANDSHAKE_TIME, THREADS_MAX,
 };
 use crate::lock;
 use crate::stats::Counters;
+use crate::task_tls::Trust;
 
 #[derive(Debug, Default)]
 pub(crate) struct Upstream {
     pub(crate) backends: ArcSwap<Vec<Arc<Backend>>>,
+    /// `None` means plain HTTP.
+    pub(crate) trust: Option<Arc<Trust>>,
     turn: AtomicUsize,
     /// While it has no backends, the last ones.
     leaving: Mutex<Vec<Arc<Backend>>>,
@@ -41,6 +45,10 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
+    pub(crate) fn new(trust: Option<Arc<Trust>>) -> Arc<Self> {
+        Arc::new(Self { trust, ..Self::default() })
+    }
+
     /// Replaces the backends, and returns those that were removed.
     pub(crate) fn set(&self, backends: Vec<Arc<Backend>>) -> Vec<Arc<Backend>> {
         let mut removed = Vec::clone(&self.backends.load());
@@ -217,9 +225,24 @@ impl Lease {
         None
     }
 
-    pub(crate) async fn connect(&self, is_http2: bool, limit: Duration) -> io::Result<Connection> {
+    pub(crate) async fn connect(
+        &self,
+        trust: Option<&Trust>,
+        is_http2: bool,
+        limit: Duration,
+    ) -> io::Result<Connection> {
         let stream = timeout(limit, TcpStream::connect(self.backend.address)).await??;
         tune(&stream)?;
+        let Some(trust) = trust else { return self.handshake(stream, is_http2).await };
+        let secured = Box::pin(trust.connect(stream, self.backend.address, is_http2));
+        self.handshake(timeout(TASK_HANDSHAKE_TIME, secured).await??, is_http2).await
+    }
+
+    async fn handshake(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        is_http2: bool,
+    ) -> io::Result<Connection> {
         if is_http2 {
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
                 .initial_stream_window_size(STREAM_WINDOW)
