@@ -2,8 +2,13 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test panics on failure")]
 
 mod balancing;
+mod compression;
 mod fixture;
+mod forward_auth;
+mod middleware;
 mod nginx;
 mod options;
+mod pages;
 mod protocols;
 mod samples;
+mod task_tls;
