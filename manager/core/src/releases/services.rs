@@ -5,7 +5,7 @@ use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
     Meta, Rollback, Service, ServiceId, ServiceRoutes, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
 };
-use shoal_syntax::label::{SCHEDULE, STOPPED};
+use shoal_syntax::label::{COMPLETED, SCHEDULE, STOPPED};
 
 use super::canary::{self, UpdateKind};
 use crate::ObjectKey;
@@ -82,6 +82,7 @@ pub(super) fn update_service(
     }
     resolve_network_names(pending_state.tables(), &mut resolved);
     preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
+    keep_completed(&service.spec, &mut resolved);
     let version_check = check_version(pending_state, ObjectKey::Service(id), version);
     if service.spec == resolved && matches!(rollback, Rollback::No) {
         // An unchanged spec succeeds regardless of the version, and keeps the rollback target. With a current version it
@@ -190,6 +191,26 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
     keep(&mut requested.env, &current.env, |entry| entry.split_once('=').map_or(entry, |(name, _)| name));
     keep(&mut requested.mounts, &current.mounts, |mount| &mount.target);
     keep(&mut requested.ulimits, &current.ulimits, |ulimit| &ulimit.name);
+}
+
+/// Keeps a job that completed before its migration stopped through deploys of the same file. A change of its task or its
+/// mode starts it, and so does an update that removes only the label that stops it.
+fn keep_completed(current: &ServiceSpec, requested: &mut ServiceSpec) {
+    if !current.labels.contains_key(COMPLETED) {
+        return;
+    }
+    let mut task = requested.task.clone();
+    task.placement.clone_from(&current.task.placement);
+    task.container.pull_credentials.clone_from(&current.task.container.pull_credentials);
+    let is_started = requested.labels.contains_key(COMPLETED) && !requested.is_stopped();
+    let stays = task == current.task && requested.mode == current.mode && !is_started;
+    for label in [COMPLETED, STOPPED] {
+        if stays {
+            requested.labels.insert(label.to_owned(), "true".to_owned());
+        } else {
+            requested.labels.remove(label);
+        }
+    }
 }
 
 /// Returns whether an update changes only the label that stops the service.

@@ -9,6 +9,7 @@ use shoal_proto::model::{
     NodeState, PortConfig, ROUTE, Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskReason, TaskReport,
     TaskState, TaskStatus, UpdateOrder, UpdateReason, UpdateState, VolumeOptions,
 };
+use shoal_syntax::label::{COMPLETED, STOPPED};
 
 use super::host::{Host, SESSION, get, node, web};
 use super::routes;
@@ -514,5 +515,47 @@ fn a_label_change_during_an_update_stops_no_further_task_even_without_history() 
             host.report(TaskState::Starting);
         }
         assert_eq!(host.running(), 2, "after the {label} update");
+    }
+}
+
+fn deploy(host: &mut Host, spec: ServiceSpec) {
+    let service = get(host).service;
+    let spec = Box::new(spec);
+    let version = service.meta.version;
+    host.request(ControlRequest::UpdateService { service: service.id, version, spec, rollback: Rollback::No }).unwrap();
+    host.advance(Duration::from_secs(1));
+}
+
+#[test]
+fn a_migrated_job_runs_again_only_when_it_is_changed_or_started() {
+    let in_file = ServiceSpec { mode: ServiceMode::GlobalJob, ..web(1) };
+    let mut migrated = in_file.clone();
+    migrated.labels.extend([COMPLETED, STOPPED].map(|label| (label.to_owned(), "true".to_owned())));
+    let mut forced = migrated.clone();
+    forced.task.force_update += 1;
+    let mut started = migrated.clone();
+    started.labels.remove(STOPPED);
+    for change in [forced, started] {
+        let mut host = Host::swarm();
+        host.request(ControlRequest::CreateService { spec: Box::new(migrated.clone()) }).unwrap();
+        deploy(&mut host, in_file.clone());
+        assert_eq!(host.assignments.tasks.len(), 0);
+        deploy(&mut host, change);
+        assert_eq!(host.assignments.tasks.len(), 1);
+        assert_eq!(get(&mut host).service.spec.labels, in_file.labels);
+    }
+}
+
+#[test]
+fn a_port_that_docker_had_allocated_keeps_its_number() {
+    let with_port = |number| {
+        let mut spec = web(1);
+        spec.endpoint.ports[0].published_port = number;
+        spec
+    };
+    for (named, is_kept) in [(30_123, true), (8080, false)] {
+        let mut host = host_with_running(with_port(named));
+        deploy(&mut host, with_port(0));
+        assert_eq!(get(&mut host).service.endpoint.ports[0].published_port == named, is_kept);
     }
 }
