@@ -1,4 +1,4 @@
-//! Makes `/var/run/docker.sock` a symbolic link to Shoal's socket on hosts without Docker.
+//! Makes `/var/run/docker.sock` a symbolic link to Shoal's socket on hosts without Docker, or where Shoal has replaced it.
 //!
 //! Invariants: only a daemon that is configured for one of the two paths touches the link. A file that belongs to
 //! another program is never changed. The link stays when the daemon stops, so it remains valid through a restart.
@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use shoal_api::ListenAddress;
+use shoal_engine::ContainerDefaults;
 
 use crate::settings::{DEFAULT_EXEC_ROOT, DEFAULT_SOCKET, Settings};
 
@@ -22,7 +23,9 @@ const PROGRAM_DIRECTORIES: [&str; 6] =
 
 /// Creates or removes the link for a daemon that is about to serve `hosts`.
 pub(crate) fn update(hosts: &[ListenAddress]) {
-    let has_docker = PROGRAM_DIRECTORIES.iter().any(|directory| Path::new(directory).join("dockerd").exists());
+    let is_replaced = fs::read_to_string(ContainerDefaults::SOCKET_MARKER).is_ok_and(|text| text.trim() == "host");
+    let has_docker =
+        !is_replaced && PROGRAM_DIRECTORIES.iter().any(|directory| Path::new(directory).join("dockerd").exists());
     if let Err(error) = update_link(Path::new(DOCKER_SOCKET), hosts, has_docker) {
         tracing::warn!(%error, "failed to update the link {DOCKER_SOCKET}");
     }

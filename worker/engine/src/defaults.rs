@@ -39,6 +39,9 @@ pub struct ContainerDefaults {
 }
 
 impl ContainerDefaults {
+    /// `shoal migrate` creates this file. While it exists, a container that mounts Docker's socket gets Shoal's.
+    pub const SOCKET_MARKER: &str = "/etc/shoal/replace-docker-socket";
+
     /// The user namespace that a container starts in; `None` for the host's.
     pub(crate) fn user_namespace_of(&self, spec: &ContainerSpec) -> Option<&UserNamespace> {
         self.user_namespace.as_ref().filter(|_| !spec.host_namespaces.user)

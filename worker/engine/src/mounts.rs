@@ -12,7 +12,7 @@ use shoal_proto::model::{
 use shoal_runtime::spec as runtime;
 use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes, subpath};
 
-use crate::{ContainerError, ContainerSpec, MountPoint};
+use crate::{ContainerDefaults, ContainerError, ContainerSpec, MountPoint};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MountContext<'a> {
@@ -174,10 +174,20 @@ fn check_bind(source: &str, options: &BindOptions) -> Result<(), ContainerError>
     if !source.starts_with('/') {
         return Err(ContainerError::invalid("bind source", source, "use an absolute path on the host"));
     }
-    if !options.create_source && fs::symlink_metadata(source).is_err() {
+    if !options.create_source && fs::symlink_metadata(host_path(source)).is_err() {
         return Err(ContainerError::BindSourceMissing(PathBuf::from(source)));
     }
     Ok(())
+}
+
+/// Returns the path that a bind source stands for. The spec keeps Docker's, so that a later deploy finds no difference.
+fn host_path(source: &str) -> &str {
+    let is_docker_socket = matches!(source, "/var/run/docker.sock" | "/run/docker.sock");
+    if is_docker_socket && Path::new(ContainerDefaults::SOCKET_MARKER).exists() {
+        "/var/run/shoal.sock"
+    } else {
+        source
+    }
 }
 
 fn check_volume(options: &VolumeOptions) -> Result<(), ContainerError> {
@@ -207,7 +217,7 @@ fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, Containe
 }
 
 fn bind(mount: &Mount, source: &str, options: &BindOptions) -> Result<Mounted, ContainerError> {
-    let source = PathBuf::from(source);
+    let source = PathBuf::from(host_path(source));
     if options.create_source && !source.exists() {
         fs::create_dir_all(&source).map_err(|error| ContainerError::file("create", &source, error))?;
     }
