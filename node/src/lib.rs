@@ -7,6 +7,7 @@
 #[cfg(panic = "abort")]
 compile_error!("shoald needs panic = \"unwind\", so that a panic in one API request does not end the daemon");
 
+pub mod admit;
 mod allocator;
 mod archive;
 mod audit;

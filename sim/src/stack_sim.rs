@@ -10,7 +10,9 @@ mod runner;
 use std::time::Duration;
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{ControlError, Labels, NetworkSpec, NodeDescription, ServiceSpec, TaskExplanation};
+use shoal_proto::model::{
+    ControlError, ControlReply, ControlRequest, Labels, NetworkSpec, NodeDescription, ServiceSpec, TaskExplanation,
+};
 
 use runner::Runner;
 
@@ -143,6 +145,36 @@ pub enum StackSimError {
         /// What was observed instead.
         found: String,
     },
+}
+
+/// An empty swarm of one manager, on which to try requests.
+#[derive(Debug)]
+pub struct TrialSwarm(Runner);
+
+impl TrialSwarm {
+    /// # Errors
+    /// Fails if an invariant is violated.
+    pub fn new(description: NodeDescription) -> Result<Self, StackSimError> {
+        let config = StackSimConfig {
+            seed: 0,
+            nodes: vec![SimNode { description, labels: Labels::new() }],
+            managers: 1,
+            times: OperationTimes { pull: Duration::ZERO, start: Duration::ZERO, stop: Duration::ZERO },
+            networks: Vec::new(),
+            services: Vec::new(),
+            loss: None,
+        };
+        Runner::formed(&config).map(Self)
+    }
+
+    /// # Errors
+    /// Fails with the manager's message.
+    pub fn request(&mut self, request: &ControlRequest) -> Result<ControlReply, String> {
+        self.0.send_request("", |_| Some(request.clone())).map_err(|failure| match failure {
+            StackSimError::Rejected { error, .. } => error.to_string(),
+            StackSimError::InvariantViolated { .. } => failure.to_string(),
+        })
+    }
 }
 
 /// Runs a stack simulation. The same configuration always produces the same report.
