@@ -2,7 +2,7 @@
 //!
 //! `ssh` logs in, `locate` finds a node's host, and `package` installs release files. For `swarm create` and `node add`,
 //! `survey` and `probe` collect facts without changing a host, `plan` and `addresses` decide without I/O, and `join`
-//! carries the plan out. `upgrade` and `reboot` share the loop in `rolling`, whose decisions are in `spare`.
+//! carries the plan out, also for `migrate start`. `upgrade` and `reboot` share the loop in `rolling`, whose decisions are in `spare`.
 
 mod addresses;
 mod context;
@@ -31,10 +31,15 @@ use crate::error::Error;
 use crate::limits::{MEMBERSHIP_TIMEOUT, POLL_INTERVAL};
 use crate::output::console::{agrees, note};
 use crate::transport::{Client, Filters};
-pub(crate) use join::{AddArgs, CreateArgs, add, create};
+pub(crate) use addresses::Subnet;
+pub(crate) use join::{AddArgs, CreateArgs, Run, SetupFlags, add, create};
+pub(crate) use locate::LocateFlags;
+pub(crate) use plan::Takeover;
 pub(crate) use probe::serve_probes;
 pub(crate) use reboot::{RebootArgs, reboot};
 pub(crate) use retire::{RetireArgs, retire};
+pub(crate) use ssh::{Destination, Session, Ssh};
+pub(crate) use survey::Host;
 pub(crate) use upgrade::{UpgradeArgs, upgrade};
 
 #[derive(Args, Debug)]
@@ -54,15 +59,24 @@ impl ConfirmFlags {
             note("Nothing was changed, because this is a dry run.");
             return Ok(false);
         }
-        let asks = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
-        if asks && !agrees("Continue?")? {
-            return Err(Error::Activity { message: "the plan was declined, and nothing was changed".to_owned() });
-        }
-        Ok(true)
+        confirm(self.yes, "Continue?").map(|()| true)
     }
 }
 
-async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
+/// Returns whether a command with this value of `--yes` asks its questions.
+pub(crate) fn asks(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Fails if the user is asked, and declines.
+pub(crate) fn confirm(yes: bool, question: &str) -> Result<(), Error> {
+    if asks(yes) && !agrees(question)? {
+        return Err(Error::Activity { message: "the plan was declined, and nothing was changed".to_owned() });
+    }
+    Ok(())
+}
+
+pub(crate) async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
     client.get("/nodes", "list the nodes").fetch().await
 }
 
@@ -89,7 +103,7 @@ async fn set_node(client: &Client, id: &str, change: impl Fn(&mut NodeSpec)) -> 
 }
 
 /// Repeats `is_done` until it returns true. It outlasts an election and concurrent updates.
-async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Error>) -> Result<(), Error> {
+pub(crate) async fn wait_until(goal: &str, is_done: impl AsyncFn() -> Result<bool, Error>) -> Result<(), Error> {
     let started = Instant::now();
     loop {
         let error = match is_done().await {

@@ -8,13 +8,13 @@ use super::probe::Target;
 
 /// An IPv4 subnet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Subnet(Ipv4Addr, u32);
+pub(crate) struct Subnet(Ipv4Addr, u32);
 
 pub(super) const DEFAULT_POOL: Subnet = Subnet(Ipv4Addr::new(10, 0, 0, 0), 8);
 
 impl Subnet {
     /// Parses `ADDRESS[/LENGTH]`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (address, length) = text.split_once('/').unwrap_or((text, "32"));
         Some(Self(address.parse().ok()?, length.parse().ok().filter(|length| *length <= 32)?))
     }
@@ -24,7 +24,7 @@ impl Subnet {
     }
 
     /// Returns whether this route overlaps `subnet`. Wider routes than any pool are a VPN's default route.
-    pub(super) fn collides_with(self, subnet: Self) -> bool {
+    pub(crate) fn collides_with(self, subnet: Self) -> bool {
         self.1 >= 8 && (self.contains(subnet.0.into()) || subnet.contains(self.0.into()))
     }
 }

@@ -29,8 +29,8 @@ pub(super) enum Port {
 impl Port {
     /// Returns the ports on which nodes must reach each other. VXLAN has no authentication, so an encrypted swarm
     /// does without it.
-    pub(super) fn between_nodes(data_port: u16, is_encrypted: bool) -> Vec<Self> {
-        let mut ports = vec![Self::Tcp(NODE_PORT), Self::Udp(data_port + 1)];
+    pub(super) fn between_nodes(node_port: u16, data_port: u16, is_encrypted: bool) -> Vec<Self> {
+        let mut ports = vec![Self::Tcp(node_port), Self::Udp(data_port + 1)];
         if !is_encrypted {
             ports.extend([Self::Udp(data_port), Self::Udp(data_port - 3)]);
         }
@@ -56,10 +56,17 @@ pub(super) enum Firewall {
 /// What the rules of all hosts have in common.
 #[derive(Debug, Default)]
 pub(super) struct Openings {
+    pub(super) node_port: u16,
     pub(super) data_port: u16,
     pub(super) is_encrypted: bool,
     /// Contains the ingress network, from which the probes inside the tunnels come.
     pub(super) pool: String,
+}
+
+impl Openings {
+    pub(super) fn ports(&self) -> Vec<Port> {
+        Port::between_nodes(self.node_port, self.data_port, self.is_encrypted)
+    }
 }
 
 impl Firewall {
@@ -74,13 +81,14 @@ impl Firewall {
     /// Returns the commands that admit the nodes at `sources`, one on each line. Repeating them changes nothing.
     pub(super) fn rules(self, openings: &Openings, sources: &[IpAddr]) -> String {
         let data_port = openings.data_port;
-        let mut udp = vec![NODE_PORT, data_port + 1];
+        let mut udp = vec![openings.node_port, data_port + 1];
         if !openings.is_encrypted {
             udp.extend([data_port, data_port - 3]);
         }
         let mut allowed = Vec::new();
         for source in sources {
-            allowed.extend([(source.to_string(), "tcp", vec![NODE_PORT]), (source.to_string(), "udp", udp.clone())]);
+            allowed.push((source.to_string(), "tcp", vec![openings.node_port]));
+            allowed.push((source.to_string(), "udp", udp.clone()));
         }
         allowed.extend(["tcp", "udp"].map(|protocol| (openings.pool.clone(), protocol, vec![data_port - 2])));
         allowed.push((TUNNEL_SUBNET.to_owned(), "udp", vec![data_port - 1]));

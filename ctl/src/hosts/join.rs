@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{
-    InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SwarmSpec, SystemInfo,
+    InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SystemInfo,
 };
 use shoal_syntax::human::counted;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, FLOATING_ADDRESSES, SSH, WAIT_FOR_VOLUMES};
@@ -15,7 +15,7 @@ use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, FLOATING_ADDRESSES, SS
 use super::firewall::{self, NODE_PORT, Port};
 use super::locate::LocateFlags;
 use super::package::PackageFlags;
-use super::plan::{self, Existing, Finding, Plan, Request, Step};
+use super::plan::{self, Existing, Finding, Plan, Request, Step, Takeover};
 use super::probe::Target;
 use super::ssh::{Destination, Ssh};
 use super::survey::{Facts, Host};
@@ -30,14 +30,20 @@ use crate::transport::ssh::quote;
 use crate::transport::{Client, SwarmContext};
 
 #[derive(Args, Debug)]
-struct JoinFlags {
-    #[command(flatten)]
-    confirm: ConfirmFlags,
+pub(crate) struct SetupFlags {
     /// Allow the swarm's ports between the nodes in ufw or firewalld
     #[arg(long)]
     open_firewall: bool,
     #[command(flatten)]
     packages: PackageFlags,
+}
+
+#[derive(Args, Debug)]
+struct JoinFlags {
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+    #[command(flatten)]
+    setup: SetupFlags,
     /// [USER@]HOST or ssh://[USER@]HOST[:PORT], where the user is root or may use sudo
     #[arg(required = true, value_name = "DESTINATION")]
     destinations: Vec<Destination>,
@@ -77,13 +83,9 @@ pub(crate) async fn create(args: CreateArgs, connection: &ConnectionFlags) -> Re
     }
     let config = connection.config_dir();
     let ssh = Ssh::new(&config)?;
-    let request = Request { managers, role: None, open_firewall: flags.open_firewall, floating };
+    let request = Request { managers, open_firewall: flags.setup.open_firewall, floating, ..Request::default() };
     let mut run = Run::survey(&ssh, &flags, request).await?;
-    let facts = facts(&run.hosts);
-    let resumed = run.hosts.iter().find(|host| plan::is_resumed_on(&host.facts, &facts));
-    if let Some(manager) = resumed.and_then(|host| host.daemon.clone()) {
-        run.read_swarm(manager).await?;
-    }
+    run.resume().await?;
     let swarm = run.existing.as_ref().map_or("", |existing| &existing.cluster.id);
     run.problems.extend(context::check_free(&config, &name, swarm, &flags.destinations).err());
     run.check(&format!("The context {name:?} becomes the current one, for `docker` too.\n")).await?;
@@ -114,7 +116,7 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
     let AddArgs { role, join: flags, locate } = args;
     locate.check(&list_nodes(client).await?)?;
     let ssh = Ssh::new(&client.endpoint().config)?;
-    let request = Request { role, open_firewall: flags.open_firewall, ..Request::default() };
+    let request = Request { role, open_firewall: flags.setup.open_firewall, ..Request::default() };
     let mut run = Run::survey(&ssh, &flags, request).await?;
     run.read_swarm(client.clone()).await?;
     run.check("").await?;
@@ -126,17 +128,17 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
     print_line("The nodes are ready.").map(|()| EXIT_SUCCESS)
 }
 
-/// One run of either command.
-struct Run<'a> {
+/// One run of either command, or of `migrate start`.
+pub(crate) struct Run<'a> {
     ssh: &'a Ssh,
-    flags: &'a JoinFlags,
+    flags: &'a SetupFlags,
     request: Request,
     /// The hosts that could be surveyed.
-    hosts: Vec<Host>,
+    pub(crate) hosts: Vec<Host>,
     /// Both are set once the swarm exists.
     manager: Option<Client>,
     existing: Option<Existing>,
-    problems: Vec<Error>,
+    pub(crate) problems: Vec<Error>,
     plan: Plan,
 }
 
@@ -164,7 +166,42 @@ impl<'a> Run<'a> {
                 Err(error) => problems.push(error),
             }
         }
-        Ok(Self { ssh, flags, request, hosts, manager: None, existing: None, problems, plan: Plan::default() })
+        Ok(Self { problems, ..Self::new(ssh, &flags.setup, request, hosts) })
+    }
+
+    fn new(ssh: &'a Ssh, flags: &'a SetupFlags, request: Request, hosts: Vec<Host>) -> Self {
+        Self { ssh, flags, request, hosts, manager: None, existing: None, problems: Vec::new(), plan: Plan::default() }
+    }
+
+    /// Starts a run on hosts that Docker keeps using. The first one must become a manager.
+    pub(crate) async fn beside_docker(
+        ssh: &'a Ssh,
+        flags: &'a SetupFlags,
+        takeover: Takeover,
+        mut hosts: Vec<Host>,
+    ) -> Result<Self, Error> {
+        let request = Request { open_firewall: flags.open_firewall, takeover: Some(takeover), ..Request::default() };
+        for Host { facts, .. } in &mut hosts {
+            facts.is_in_docker_swarm = false;
+            facts.user_without_access = None;
+            let address = request.docker_node(facts).and_then(|node| node.status.addr.parse().ok());
+            if let Some(address) = address.filter(|address| facts.addresses.contains(address)) {
+                facts.addresses = vec![address];
+            }
+        }
+        let mut run = Self::new(ssh, flags, request, hosts);
+        run.resume().await?;
+        Ok(run)
+    }
+
+    /// Reads the swarm that an earlier run has created, if there is one.
+    async fn resume(&mut self) -> Result<(), Error> {
+        let facts = facts(&self.hosts);
+        let resumed = self.hosts.iter().find(|host| plan::is_resumed_on(&host.facts, &facts));
+        match resumed.and_then(|host| host.daemon.clone()) {
+            Some(manager) => self.read_swarm(manager).await,
+            None => Ok(()),
+        }
     }
 
     async fn read_swarm(&mut self, manager: Client) -> Result<(), Error> {
@@ -182,11 +219,18 @@ impl<'a> Run<'a> {
     }
 
     fn ports(&self) -> Vec<Port> {
-        Port::between_nodes(plan::data_port(self.existing.as_ref()), false)
+        let (node_port, data_port) = plan::ports(&self.request, self.existing.as_ref());
+        Port::between_nodes(node_port, data_port, false)
     }
 
-    /// Tries the package on the new hosts and shows the plan, followed by `more`. Fails with all problems.
+    /// Shows the plan, followed by `more`. Fails with all problems.
     async fn check(&mut self, more: &str) -> Result<(), Error> {
+        self.show_plan(more).await?;
+        self.report()
+    }
+
+    /// Tries the package on the new hosts and shows the plan, followed by `more`.
+    pub(crate) async fn show_plan(&mut self, more: &str) -> Result<(), Error> {
         let ports = self.ports();
         // A host that was named twice would find its ports in use.
         let mut new: Vec<&mut Host> = Vec::new();
@@ -207,7 +251,7 @@ impl<'a> Run<'a> {
         if !self.hosts.is_empty() {
             print(&(self.plan.describe(&self.request, &facts(&self.hosts)) + more))?;
         }
-        self.report()
+        Ok(())
     }
 
     async fn probe(&mut self) {
@@ -226,7 +270,7 @@ impl<'a> Run<'a> {
     }
 
     /// Prints the warnings, and fails with the problems.
-    fn report(&mut self) -> Result<(), Error> {
+    pub(crate) fn report(&mut self) -> Result<(), Error> {
         for Finding { is_error, hosts, message, fix } in self.plan.findings.drain(..) {
             let message = format!("{}: {message}", hosts.join(", "));
             if is_error {
@@ -239,7 +283,7 @@ impl<'a> Run<'a> {
     }
 
     /// Carries out the plan, and returns a manager's client.
-    async fn apply(&mut self, locate: &LocateFlags) -> Result<Client, Error> {
+    pub(crate) async fn apply(&mut self, locate: &LocateFlags) -> Result<Client, Error> {
         if self.plan.opens_firewalls(&self.request) {
             self.open_firewalls(locate).await?;
         }
@@ -252,13 +296,20 @@ impl<'a> Run<'a> {
         let statuses = list_nodes(&manager).await?.into_iter().filter_map(|node| node.manager_status);
         let reachable = statuses.filter(|status| status.reachability == Reachability::Reachable);
         let remote_addrs = reachable.map(|status| status.addr).collect();
-        let request = JoinRequest { remote_addrs, join_token: swarm.join_tokens.worker, ..JoinRequest::default() };
+        let listen_addr = format!("0.0.0.0:{}", self.plan.openings.node_port);
+        let join_token = swarm.join_tokens.worker;
+        let request = JoinRequest { listen_addr, remote_addrs, join_token, ..JoinRequest::default() };
         let joins =
             join_all(self.hosts.iter().zip(&self.plan.steps).map(|(host, step)| join(host, step, &request))).await;
         let ids: Vec<String> = joins.iter().flatten().cloned().collect();
         Error::all(joins.into_iter().filter_map(Result::err).collect())?;
         for ((host, step), id) in self.hosts.iter().zip(&self.plan.steps).zip(&ids) {
             let finish = |spec: &mut NodeSpec| {
+                if let Some(node) = self.request.docker_node(&host.facts)
+                    && !spec.labels.contains_key(SSH)
+                {
+                    spec.clone_from(&node.spec);
+                }
                 spec.labels.entry(SSH.to_owned()).or_insert_with(|| host.facts.destination.clone());
                 spec.role = step.role;
             };
@@ -304,7 +355,7 @@ impl<'a> Run<'a> {
 
     /// Creates the swarm on the first host, with all its settings in one step.
     async fn init(&mut self) -> Result<Client, Error> {
-        let mut spec = SwarmSpec::default();
+        let mut spec = self.request.takeover.as_ref().map(|takeover| takeover.spec.clone()).unwrap_or_default();
         let names: Vec<&str> = self.hosts.iter().map(|host| host.facts.name.as_str()).collect();
         spec.labels.insert(CREATED_WITH.to_owned(), names.join(","));
         spec.labels.insert(WAIT_FOR_VOLUMES.to_owned(), "true".to_owned());
@@ -315,7 +366,9 @@ impl<'a> Run<'a> {
             spec.task_defaults.log_driver = Some(limited_logs("10m"));
         }
         let request = InitRequest {
-            listen_addr: format!("0.0.0.0:{NODE_PORT}"),
+            listen_addr: format!("0.0.0.0:{}", self.plan.openings.node_port),
+            data_path_port: self.plan.openings.data_port.into(),
+            auto_lock_managers: spec.encryption_config.auto_lock_managers,
             advertise_addr: self.plan.steps[0].address.map(|address| address.to_string()).unwrap_or_default(),
             default_addr_pool: vec![self.plan.openings.pool.clone()],
             spec,
@@ -362,6 +415,7 @@ async fn install(host: &mut Host) -> Result<(), Error> {
     if facts.user_without_access.is_some() {
         connection.forget_groups().await;
     }
+    host.daemon = Some(connection.client().await?);
     Ok(())
 }
 
@@ -371,7 +425,6 @@ async fn join(host: &Host, step: &Step, request: &JoinRequest) -> Result<String,
         return Ok(node.id.clone());
     }
     let request = JoinRequest {
-        listen_addr: format!("0.0.0.0:{NODE_PORT}"),
         advertise_addr: step.address.map(|address| address.to_string()).unwrap_or_default(),
         ..request.clone()
     };

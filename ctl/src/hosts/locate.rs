@@ -29,7 +29,7 @@ fn is_named(node: &Node, name: &str) -> bool {
 
 impl LocateFlags {
     /// Fails if `--ssh` names a node that is not among all `nodes` of the swarm.
-    pub(super) fn check(&self, nodes: &[Node]) -> Result<(), Error> {
+    pub(crate) fn check(&self, nodes: &[Node]) -> Result<(), Error> {
         match self.ssh.iter().find(|(name, _)| !nodes.iter().any(|node| is_named(node, name))) {
             Some((name, _)) => Err(Error::NotFound { kind: "node", name: name.clone() }),
             None => Ok(()),
@@ -37,7 +37,7 @@ impl LocateFlags {
     }
 
     /// Returns where the node's host should be. `client` only lends its user, and makes no request.
-    pub(super) fn destination(&self, client: &Client, node: &Node) -> Result<Destination, Error> {
+    pub(crate) fn destination(&self, client: &Client, node: &Node) -> Result<Destination, Error> {
         if let Some((_, destination)) = self.ssh.iter().find(|(name, _)| is_named(node, name)) {
             return Ok(destination.clone());
         }

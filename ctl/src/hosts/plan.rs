@@ -6,14 +6,16 @@
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use shoal_api::types::{ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, NetworkResource, Node, NodeRole};
+use shoal_api::types::{
+    ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, NetworkResource, Node, NodeRole, SwarmSpec,
+};
 use shoal_collections::SortedSet;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH};
 
 use super::addresses::{self, DEFAULT_POOL, Site, Subnet, is_public};
-use super::firewall::{DATA_PORT, Firewall, Openings, Port};
+use super::firewall::{DATA_PORT, Firewall, NODE_PORT, Openings, Port};
 use super::package::version_numbers;
 use super::survey::{Facts, Trial};
 use crate::limits::CLOCK_SKEW_WARNED_SECONDS;
@@ -28,6 +30,26 @@ pub(super) struct Request {
     pub(super) role: Option<NodeRole>,
     pub(super) open_firewall: bool,
     pub(super) floating: Vec<IpAddr>,
+    pub(super) takeover: Option<Takeover>,
+}
+
+/// What `migrate start` asks of a swarm that runs beside Docker.
+#[derive(Debug, Default)]
+pub(crate) struct Takeover {
+    /// Docker's, whose addresses and specs the nodes of the same names get. Empty for a single host.
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) spec: SwarmSpec,
+    /// Docker's data path port, if it has a swarm.
+    pub(crate) data_port: Option<u16>,
+    pub(crate) is_encrypted: bool,
+    /// The pool for overlay networks must avoid these.
+    pub(crate) subnets: Vec<Subnet>,
+}
+
+impl Request {
+    pub(super) fn docker_node(&self, host: &Facts) -> Option<&Node> {
+        self.takeover.as_ref()?.nodes.iter().find(|node| node.description.hostname == host.name)
+    }
 }
 
 /// The swarm that the hosts join, unless the command creates it.
@@ -74,15 +96,28 @@ pub(super) fn is_resumed_on(host: &Facts, hosts: &[&Facts]) -> bool {
     names.is_some_and(|names| hosts.iter().all(|host| names.split(',').any(|name| name == host.name)))
 }
 
-pub(super) fn data_port(existing: Option<&Existing>) -> u16 {
-    let port = existing.and_then(|it| u16::try_from(it.cluster.data_path_port).ok());
-    port.filter(|port| (1024..u16::MAX).contains(port)).unwrap_or(DATA_PORT)
+/// Returns the port on which nodes listen, and the data path port.
+pub(super) fn ports(request: &Request, existing: Option<&Existing>) -> (u16, u16) {
+    let listening = |nodes: &[Node]| -> Vec<u16> {
+        let addresses = nodes.iter().filter_map(|node| node.manager_status.as_ref()?.addr.parse::<SocketAddr>().ok());
+        addresses.map(|address| address.port()).collect()
+    };
+    if let Some(existing) = existing {
+        let data_port = u16::try_from(existing.cluster.data_path_port).ok();
+        let data_port = data_port.filter(|port| (1024..u16::MAX).contains(port)).unwrap_or(DATA_PORT);
+        return (listening(&existing.nodes).first().copied().unwrap_or(NODE_PORT), data_port);
+    }
+    let Some(Takeover { nodes, data_port: Some(taken), .. }) = &request.takeover else { return (NODE_PORT, DATA_PORT) };
+    // Both systems number their VXLAN networks alike, so they cannot share a port. Shoal uses five around its own.
+    let data_port = if taken.abs_diff(DATA_PORT + 10) < 5 { DATA_PORT + 20 } else { DATA_PORT + 10 };
+    let in_docker = listening(nodes);
+    ((NODE_PORT + 1..u16::MAX).find(|port| !in_docker.contains(port)).unwrap_or(NODE_PORT), data_port)
 }
 
 pub(super) fn plan(request: &Request, existing: Option<&Existing>, hosts: &[&Facts]) -> Plan {
     let nodes = existing.map_or(&[][..], |existing| &existing.nodes);
     let mut plan = Plan::default();
-    plan.openings.data_port = data_port(existing);
+    (plan.openings.node_port, plan.openings.data_port) = ports(request, existing);
     plan.peers = nodes.iter().filter_map(|node| node.status.addr.parse().ok()).collect();
     for host in hosts {
         let node = nodes.iter().find(|node| host.swarm.as_ref().is_some_and(|swarm| swarm.node_id == node.id));
@@ -95,7 +130,7 @@ pub(super) fn plan(request: &Request, existing: Option<&Existing>, hosts: &[&Fac
     plan.choose_roles(request, hosts, nodes);
     match existing {
         Some(existing) => plan.adopt_settings(&existing.cluster, hosts),
-        None => plan.choose_settings(hosts),
+        None => plan.choose_settings(request, hosts),
     }
     for host in hosts {
         let Some(trial) = &host.trial else { continue };
@@ -152,7 +187,13 @@ impl Plan {
                 text += "A task's log is limited to three files of 10 MB.\n";
             }
             if self.openings.is_encrypted {
-                text += "Networks are encrypted, because the addresses are public.\n";
+                let is_kept = request.takeover.as_ref().is_some_and(|takeover| takeover.is_encrypted);
+                let reason = if is_kept { "Docker's ingress network is" } else { "the addresses are public" };
+                text += &format!("Networks are encrypted, because {reason}.\n");
+            }
+            if request.takeover.is_some() && hosts.len() > 1 {
+                let ports: Vec<String> = self.openings.ports().iter().map(Port::to_string).collect();
+                text += &format!("The hosts must always reach each other on {}.\n", ports.join(", "));
             }
         } else if self.opens_firewalls(request) {
             text += "The firewalls of the other nodes will admit the new ones.\n";
@@ -221,7 +262,7 @@ impl Plan {
             let Ok(address) = node.status.addr.parse() else { continue };
             sites.push(Site { name: &node.description.hostname, addresses: vec![address], unreachable: &[] });
         }
-        let chosen = addresses::choose(&sites, new.len(), Port::between_nodes(DATA_PORT, false).len());
+        let chosen = addresses::choose(&sites, new.len(), Port::between_nodes(NODE_PORT, DATA_PORT, false).len());
         for ((index, host), address) in new.into_iter().zip(chosen) {
             self.steps[index].address = address;
             if address.is_none() {
@@ -233,6 +274,14 @@ impl Plan {
 
     /// Without a flag, hosts become managers only if that completes a number that tolerates more failures.
     fn choose_roles(&mut self, request: &Request, hosts: &[&Facts], nodes: &[Node]) {
+        if request.takeover.is_some() {
+            for (host, step) in hosts.iter().zip(&mut self.steps) {
+                if step.node.as_ref().is_none_or(|node| !node.spec.labels.contains_key(SSH)) {
+                    step.role = request.docker_node(host).map_or(NodeRole::Manager, |node| node.spec.role);
+                }
+            }
+            return;
+        }
         let is_new_swarm = nodes.is_empty();
         let total = nodes.len() + self.steps.iter().filter(|step| step.node.is_none()).count();
         let managers = nodes.iter().filter(|node| node.spec.role == NodeRole::Manager).count();
@@ -263,12 +312,18 @@ impl Plan {
         }
     }
 
-    fn choose_settings(&mut self, hosts: &[&Facts]) {
+    fn choose_settings(&mut self, request: &Request, hosts: &[&Facts]) {
         self.openings.is_encrypted = self.steps.iter().filter_map(|step| step.address).any(is_public);
         let has_limit = |check: &DoctorCheck| check.name == "logs" && check.status == DoctorStatus::Ok;
         self.limits_logs = !hosts.iter().flat_map(|host| &host.trial).all(|trial| trial.checks.iter().any(has_limit));
         let mut routes: Vec<Subnet> = hosts.iter().flat_map(|host| host.routes.iter().copied()).collect();
         routes.extend(hosts.iter().flat_map(|it| &it.addresses).filter_map(|it| Subnet::parse(&it.to_string())));
+        if let Some(takeover) = &request.takeover {
+            self.openings.is_encrypted |= takeover.is_encrypted;
+            // A default of the swarm would override the log driver in the settings that come from Docker.
+            self.limits_logs = false;
+            routes.extend(&takeover.subnets);
+        }
         let pool = addresses::free_pool(&routes);
         self.openings.pool = pool.unwrap_or(DEFAULT_POOL).to_string();
         if pool.is_none() {
@@ -335,7 +390,7 @@ impl Plan {
     /// for another call after that has been opened.
     pub(super) fn check_paths(&mut self, hosts: &[&Facts], nodes: &[Node], will_open: bool) {
         let tested: Vec<(&str, &Trial)> = hosts.iter().filter_map(|it| Some((&*it.name, it.trial.as_ref()?))).collect();
-        let ports = Port::between_nodes(self.openings.data_port, self.openings.is_encrypted);
+        let ports = self.openings.ports();
         let blocked = |name: &str, address: Option<IpAddr>| {
             let mut senders = SortedSet::new();
             let mut closed = SortedSet::new();

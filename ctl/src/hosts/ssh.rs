@@ -26,7 +26,7 @@ use crate::limits::{CONCURRENT_LOGINS_MAX, HOST_FILES_MAX, HOST_OUTPUT_BYTES_MAX
 use crate::output::console::note;
 use crate::terminal::stdin_is_terminal;
 use crate::transport::host::{Host, SshHost};
-use crate::transport::ssh::{self, RootShell, SshStream, Sudo};
+use crate::transport::ssh::{self, DOCKER, RootShell, SHOAL, SshStream, Sudo};
 use crate::transport::{Client, ConfigDir, Endpoint};
 
 /// Reports how the user becomes root, and then keeps the master open. `-k` ignores a password that sudo has cached.
@@ -59,7 +59,7 @@ impl fmt::Display for Destination {
 }
 
 /// What the logins of one command share. It must outlive their connections.
-pub(super) struct Ssh {
+pub(crate) struct Ssh {
     /// Holds the control sockets.
     directory: PathBuf,
     sockets: AtomicUsize,
@@ -70,7 +70,7 @@ pub(super) struct Ssh {
 }
 
 impl Ssh {
-    pub(super) fn new(config: &ConfigDir) -> Result<Self, Error> {
+    pub(crate) fn new(config: &ConfigDir) -> Result<Self, Error> {
         allow_many_files();
         // TMPDIR can be too long for a socket's path.
         let directory = PathBuf::from(format!("/tmp/shoal-ssh-{:016x}", RandomState::new().hash_one(0)));
@@ -99,7 +99,7 @@ impl Ssh {
             destination: destination.clone(),
             user: (*user).to_owned(),
             address: ends.get(2).and_then(|address| address.parse().ok()),
-            shell: RootShell { host: destination.0.clone(), control, sudo: Sudo::WithoutPassword },
+            shell: RootShell { host: destination.0.clone(), control, sudo: Sudo::WithoutPassword, relay: SHOAL },
             config: self.config.clone(),
             _master: master,
         };
@@ -206,7 +206,7 @@ fn not_root(destination: &Destination, reason: &str) -> Error {
 }
 
 /// A login on one host. Dropping it ends all its sessions.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     pub(super) destination: Destination,
     /// The user who logged in.
     pub(super) user: String,
@@ -220,13 +220,13 @@ pub(super) struct Connection {
 impl Connection {
     /// Runs a script as root with `sh -e`, and returns its output. `action` completes "failed to ... on HOST". The
     /// script is visible in the host's process list, so it must contain no secret.
-    pub(super) async fn run(&self, action: &str, script: &str) -> Result<String, Error> {
+    pub(crate) async fn run(&self, action: &str, script: &str) -> Result<String, Error> {
         let session = self.start(script).await.map_err(self.failure(action))?;
         session.finish().await.map_err(self.failure(action))
     }
 
     /// Starts a script like [`Self::run`], for a caller that uses its input, or its output as it comes.
-    pub(super) async fn start(&self, script: &str) -> io::Result<Session> {
+    pub(crate) async fn start(&self, script: &str) -> io::Result<Session> {
         Ok(Session(BufReader::new(self.shell.open(script).await?)))
     }
 
@@ -235,8 +235,21 @@ impl Connection {
         Client::connect(Endpoint::through(self.shell.clone(), self.config.clone())).await
     }
 
+    /// Connects to whatever serves Docker's socket on the host.
+    pub(crate) async fn docker_client(&self) -> Result<Client, Error> {
+        let shell = RootShell { relay: DOCKER, ..self.shell.clone() };
+        Client::connect(Endpoint::through(shell, self.config.clone())).await
+    }
+
+    /// Like [`Self::run`], for a script that reads `input`, which may be secret.
+    pub(crate) async fn run_with(&self, action: &str, script: &str, input: &[u8]) -> Result<String, Error> {
+        let mut session = self.start(script).await.map_err(self.failure(action))?;
+        session.0.write_all(input).await.map_err(self.failure(action))?;
+        session.finish().await.map_err(self.failure(action))
+    }
+
     /// Returns a function that describes an error of a session as a failure to do `action` on this host.
-    pub(super) fn failure<'a>(&'a self, action: &'a str) -> impl Fn(io::Error) -> Error + Copy + 'a {
+    pub(crate) fn failure<'a>(&'a self, action: &'a str) -> impl Fn(io::Error) -> Error + Copy + 'a {
         move |source| Error::Local { action: format!("{action} on {}", self.destination), source }
     }
 
@@ -253,11 +266,11 @@ impl Connection {
 }
 
 /// A running script. If it fails, the end of its output is an error that has its error output.
-pub(super) struct Session(pub(super) BufReader<SshStream>);
+pub(crate) struct Session(pub(crate) BufReader<SshStream>);
 
 impl Session {
     /// Returns the next line, with its newline. Fails if there is none.
-    pub(super) async fn read_line(&mut self) -> io::Result<String> {
+    pub(crate) async fn read_line(&mut self) -> io::Result<String> {
         let mut line = Vec::new();
         (&mut self.0).take(HOST_OUTPUT_BYTES_MAX).read_until(b'\n', &mut line).await?;
         if !line.ends_with(b"\n") {
@@ -267,7 +280,7 @@ impl Session {
     }
 
     /// Ends the script's input, waits for its exit, and returns the rest of its output.
-    pub(super) async fn finish(mut self) -> io::Result<String> {
+    pub(crate) async fn finish(mut self) -> io::Result<String> {
         self.0.shutdown().await?;
         let mut output = Vec::new();
         let count = self.0.take(HOST_OUTPUT_BYTES_MAX + 1).read_to_end(&mut output).await?;

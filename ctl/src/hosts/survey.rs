@@ -35,12 +35,12 @@ if has_swarm_data docker; then echo docker-swarm; fi
 "#;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     pub(super) destination: String,
     pub(super) name: String,
     /// The addresses that other hosts might reach, starting with the one that `ssh` did.
     pub(super) addresses: Vec<IpAddr>,
-    pub(super) routes: Vec<Subnet>,
+    pub(crate) routes: Vec<Subnet>,
     /// Seconds by which the host's clock differs from this machine's.
     pub(super) clock_skew: u64,
     pub(super) firewall: Option<Firewall>,
@@ -49,7 +49,7 @@ pub(super) struct Facts {
     /// Empty if Shoal is not installed.
     pub(super) installed_version: String,
     /// `None` unless the daemon runs.
-    pub(super) swarm: Option<SwarmInfo>,
+    pub(crate) swarm: Option<SwarmInfo>,
     pub(super) has_swarm_data: bool,
     pub(super) is_in_docker_swarm: bool,
     /// `None` for a host that is in a swarm, or that the new programs could not check.
@@ -116,17 +116,19 @@ fn is_container_interface(name: &str) -> bool {
 }
 
 /// A host that the command has logged in to.
-pub(super) struct Host {
-    pub(super) facts: Facts,
+pub(crate) struct Host {
+    pub(crate) facts: Facts,
     /// Set if the daemon runs.
     pub(super) daemon: Option<Client>,
+    /// Set only by `migrate`, if dockerd runs.
+    pub(crate) docker: Option<Client>,
     pub(super) prober: Option<Prober>,
     pub(super) upload: Option<Upload>,
-    pub(super) connection: Connection,
+    pub(crate) connection: Connection,
 }
 
 impl Host {
-    pub(super) async fn survey(ssh: &Ssh, destination: &Destination) -> Result<Self, Error> {
+    pub(crate) async fn survey(ssh: &Ssh, destination: &Destination) -> Result<Self, Error> {
         let connection = ssh.connect(destination).await?;
         let now = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let start = now();
@@ -149,7 +151,31 @@ impl Host {
             let info = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
             facts.swarm = Some(info.map_err(|late| connection.failure("ask the daemon")(late.into()))??.swarm);
         }
-        Ok(Self { facts, daemon, prober: None, upload: None, connection })
+        Ok(Self { facts, daemon, docker: None, prober: None, upload: None, connection })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.facts.name
+    }
+
+    pub(crate) fn shoal(&self) -> Result<&Client, Error> {
+        self.daemon.as_ref().ok_or_else(|| Error::Task {
+            message: format!("shoald does not run on {}", self.name()),
+            hint: "run `systemctl start shoald` there, or `shoal migrate start` if it is not installed".to_owned(),
+        })
+    }
+
+    pub(crate) fn docker(&self) -> Result<&Client, Error> {
+        self.docker.as_ref().ok_or_else(|| Error::Task {
+            message: format!("dockerd does not answer on {}", self.name()),
+            hint: "check that root can run `docker info` there, with the socket /var/run/docker.sock".to_owned(),
+        })
+    }
+
+    /// Returns the uploaded `shoald`, or else the one that runs, quoted for a script.
+    pub(crate) fn shoald(&self) -> Option<String> {
+        let uploaded = self.upload.as_ref().map(|upload| upload.program("shoald"));
+        uploaded.or_else(|| self.daemon.is_some().then(|| "shoald".to_owned()))
     }
 
     /// Uploads the package, runs its `doctor`, and starts to listen on `ports`.

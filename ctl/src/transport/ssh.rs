@@ -18,6 +18,10 @@ use tokio::task::JoinHandle;
 use super::host::{DEFAULT_SOCKET, SshHost};
 use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
 
+/// The commands with which a script on a host reaches its two daemons.
+pub(crate) const SHOAL: &str = "shoal --host unix:///var/run/shoal.sock";
+pub(crate) const DOCKER: &str = "docker --host unix:///var/run/docker.sock";
+
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
 pub(crate) struct SshStream {
     /// `None` after a shutdown.
@@ -70,6 +74,8 @@ pub(crate) struct RootShell {
     /// The path of the master's socket.
     pub(crate) control: String,
     pub(crate) sudo: Sudo,
+    /// The client that relays API connections: [`SHOAL`] or [`DOCKER`].
+    pub(crate) relay: &'static str,
 }
 
 #[derive(Clone)]
@@ -100,7 +106,7 @@ impl RootShell {
     }
 
     pub(super) async fn dial(&self) -> io::Result<SshStream> {
-        self.open(&format!("exec shoal --host unix://{DEFAULT_SOCKET} system dial-stdio")).await
+        self.open(&format!("exec {} system dial-stdio", self.relay)).await
     }
 }
 

@@ -92,7 +92,7 @@ fn a_private_network_is_used_only_if_it_connects_the_hosts() {
     assert_eq!((plan.openings.is_encrypted, plan.openings.pool.as_str()), (false, "10.128.0.0/9"));
     assert!(plan.limits_logs);
 
-    let all = Port::between_nodes(DATA_PORT, false);
+    let all = Port::between_nodes(NODE_PORT, DATA_PORT, false);
     block(&mut hosts[0], "b", "10.0.0.2", &all);
     block(&mut hosts[1], "a", "10.0.0.1", &all);
     block(&mut hosts[1], "a", "192.0.2.1", &[Port::Udp(4789)]);
@@ -112,7 +112,7 @@ fn all_hosts_use_one_family() {
 #[test]
 fn a_firewall_is_a_problem_unless_it_may_be_opened() {
     let mut hosts = [bare("a", &["10.0.2.15", "192.168.5.1"]), bare("b", &["10.0.2.15", "192.168.5.2"])];
-    let all = Port::between_nodes(DATA_PORT, false);
+    let all = Port::between_nodes(NODE_PORT, DATA_PORT, false);
     block(&mut hosts[0], "b", "10.0.2.15", &all);
     block(&mut hosts[0], "b", "192.168.5.2", &all);
     block(&mut hosts[1], "a", "10.0.2.15", &all);
@@ -183,4 +183,19 @@ fn only_a_swarm_that_was_created_of_these_hosts_is_resumed() {
     assert!(!is_resumed(&hosts[..1]), "it was made by hand");
     hosts[0].swarm = Some(from_value(json!({"Cluster": {"Spec": {"Labels": {CREATED_WITH: "h1,h2"}}}})).unwrap());
     assert!(is_resumed(&hosts[..1]) && is_resumed(&hosts[..2]) && !is_resumed(&hosts));
+}
+
+#[test]
+fn beside_docker_the_roles_are_the_same_and_the_ports_and_the_pool_are_not() {
+    let mut in_docker = swarm(&mut lan(3), "mwm").nodes;
+    in_docker[2].manager_status.as_mut().unwrap().addr = "192.168.0.3:2378".to_owned();
+    let subnets = vec![Subnet::parse("10.200.1.0/24").unwrap()];
+    let takeover = Takeover { nodes: in_docker, data_port: Some(4797), subnets, ..Takeover::default() };
+    let request = Request { takeover: Some(takeover), ..Request::default() };
+    let hosts = lan(3);
+    let plan = plan(&request, None, &hosts.iter().collect::<Vec<_>>());
+    let roles: Vec<NodeRole> = plan.steps.iter().map(|step| step.role).collect();
+    assert_eq!(roles, [NodeRole::Manager, NodeRole::Worker, NodeRole::Manager]);
+    assert_eq!((plan.openings.node_port, plan.openings.data_port), (2379, 4809));
+    assert_eq!(plan.openings.pool, "10.0.0.0/9");
 }
