@@ -20,6 +20,7 @@ use crate::explain::{ExplainArgs, explain};
 use crate::hosts;
 use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
 use crate::login::{LoginArgs, LogoutArgs, login, logout};
+use crate::migrate::MigrateCommand;
 use crate::moves::MoveCommand;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
@@ -68,6 +69,9 @@ pub(crate) enum Command {
     /// Manage the swarm
     #[command(subcommand)]
     Swarm(SwarmCommand),
+    /// Move a Docker swarm, or a single Docker host, to Shoal
+    #[command(subcommand)]
+    Migrate(MigrateCommand),
     /// Manage swarm nodes
     #[command(subcommand)]
     Node(NodeCommand),
@@ -200,6 +204,7 @@ impl Arguments {
             Command::Help { command } => help(&command),
             Command::Probe => hosts::serve_probes().await,
             Command::Swarm(SwarmCommand::Create(args)) => hosts::create(args, &self.connection).await,
+            Command::Migrate(command) => command.run(&self.connection.config_dir()).await,
             Command::Logout(args) => logout(&args, &self.connection.config_dir()),
             Command::Login(args) if args.oidc => crate::login::with_oidc(args, &self.connection).await,
             command => command.run(self.connection.endpoint()?).await,
@@ -260,6 +265,7 @@ impl Command {
             Self::Status(args) => status(args, client).await,
             Self::Alert(command) => command.run(client).await,
             Self::Swarm(command) => command.run(client).await,
+            Self::Migrate(command) => command.run(&client.endpoint().config).await,
             Self::Node(command) => command.run(client).await,
             Self::Service(command) => command.run(client).await,
             Self::Stack { command, .. } => command.run(client).await,

@@ -102,6 +102,13 @@ pub(crate) const PROBE_RESEND_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
 /// How long a node may take to become ready or change its role. A new manager first receives the swarm's state.
 pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The free space that must remain after a migration's copies, for logs and for what is written during the move.
+pub(crate) const DISK_RESERVE_BYTES: u64 = 512 << 20;
+/// A container that has written more than this outside of its volumes probably keeps data there.
+pub(crate) const UNCOPIED_BYTES_WARNED: i64 = 1 << 20;
+/// A migration's own part of a group's pause, and Docker's default time between SIGTERM and SIGKILL.
+pub(crate) const HANDOVER_SECONDS: i64 = 3;
+pub(crate) const STOP_GRACE_SECONDS: i64 = 10;
 /// The pause between polls during an upgrade or a reboot. Each lists all nodes or services, or tries to log in.
 pub(crate) const HOST_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Rebalancing is over when no task has moved for this long. The managers start each move as the last one ends.

@@ -22,6 +22,7 @@ mod image;
 mod input;
 mod limits;
 mod login;
+mod migrate;
 mod moves;
 mod network;
 mod node;

@@ -1,0 +1,88 @@
+//! `shoal migrate finish`: ends Docker's swarm and its daemons, once every group serves in Shoal. Deletes no volume.
+
+use futures_util::future::join_all;
+use shoal_api::types::{LocalNodeState, SystemInfo};
+use shoal_collections::SortedSet;
+
+use super::fleet::Fleet;
+use super::groups::{self, Group};
+use super::inventory::Inventory;
+use super::obstacles::Findings;
+use super::settings::SOCKET_MARKER;
+use crate::error::Error;
+use crate::hosts::{Host, confirm};
+use crate::output::console::{note, print_line};
+use crate::transport::ssh::{DOCKER, quote};
+
+/// The mask keeps an upgrade of Docker's package from starting it. A unit in /etc/systemd/system cannot be masked.
+const REPLACE_DOCKER: &str = r#"
+trap '' HUP PIPE
+for unit in docker.socket docker.service; do
+    if [ ! -L "/etc/systemd/system/$unit" ] && systemctl cat "$unit" >/dev/null 2>&1; then
+        systemctl --quiet disable --now "$unit"
+        [ -e "/etc/systemd/system/$unit" ] || systemctl --quiet mask "$unit"
+    fi
+done
+if [ "$(readlink /var/run/docker.sock)" != shoal.sock ] && $docker version >/dev/null 2>&1; then
+    echo "dockerd does not belong to docker.service; stop and disable it, and run this command again" >&2
+    exit 1
+fi
+echo host >"$marker"
+sync "$marker"
+ln -sfn shoal.sock /var/run/docker.sock
+"#;
+
+pub(super) async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
+    let moved: Vec<Group> = Vec::new();
+    let inventory = Inventory::read(fleet).await?;
+    let left = left_in_docker(&groups::groups(&inventory, &moved), &moved);
+    if !left.is_empty() {
+        return Err(Error::Task {
+            message: format!("these have not moved to Shoal: {}", left.join(", ")),
+            hint: "move them with `shoal migrate start`, or remove them from Docker".to_owned(),
+        });
+    }
+    let mut findings = Findings::default();
+    findings.warn_of_uncopied_volumes(&inventory, &moved.iter().collect::<Vec<_>>());
+    Error::all(findings.report())?;
+    confirm(yes, "Docker's swarm and daemons will stop, and no group can go back. Continue?")?;
+    let outcomes = join_all(fleet.hosts.iter().map(replace_docker)).await;
+    let roots: SortedSet<String> = outcomes.iter().flatten().cloned().collect();
+    Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
+    let roots: Vec<String> = roots.iter().map(|root| quote(root)).collect();
+    print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
+    print_line("Docker's volumes and images are untouched. To delete them, uninstall Docker and run on each host:")?;
+    print_line(&format!("  rm -r --one-file-system {}", roots.join(" ")))
+}
+
+/// Names what Docker has beyond the groups that have `moved`, including what was created since they did.
+pub(super) fn left_in_docker(in_docker: &[Group], moved: &[Group]) -> Vec<String> {
+    let members = |groups: &[Group]| {
+        let mut all = SortedSet::new();
+        for group in groups {
+            all.extend(group.services.iter().map(|it| (format!("service {}", it.name), it.id.clone())));
+            all.extend(group.containers.iter().map(|it| (format!("container {}", it.name), it.id.clone())));
+            // Without its task, each copy of a service's volume looks like the one in use.
+            all.extend(group.volumes.iter().map(|it| (format!("volume {}", it.name), String::new())));
+        }
+        all
+    };
+    members(in_docker).difference(&members(moved)).map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns Docker's data root.
+async fn replace_docker(host: &Host) -> Result<String, Error> {
+    let mut root = "/var/lib/docker".to_owned();
+    if let Some(docker) = &host.docker {
+        let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
+        if info.swarm.local_node_state != LocalNodeState::Inactive {
+            note(&format!("{}: leaving Docker's swarm", host.name()));
+            docker.post("/swarm/leave", "leave Docker's swarm").query("force", "1").done().await?;
+        }
+        note(&format!("{}: stopping dockerd", host.name()));
+        root = info.docker_root_dir;
+    }
+    let script = format!("docker='{DOCKER}' marker={SOCKET_MARKER}{REPLACE_DOCKER}");
+    host.connection.run("replace dockerd", &script).await?;
+    Ok(root)
+}
