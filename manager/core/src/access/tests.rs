@@ -452,7 +452,7 @@ fn invalid_and_nested_allowances_are_refused() {
         "bind=/srv",
         "bind=srv",
         "port=9-1",
-        "host=*",
+        "host=*com",
         "host=Shop.com",
         "api=all",
         "volume=a,b",
