@@ -1,7 +1,8 @@
-//! `shoal route`: lists the HTTP routes, retries their certificates, and prints their access log and the swarm's CA.
+//! `shoal route`: lists and pauses the HTTP routes, retries their certificates, and prints their access log and the swarm's CA.
 
 mod import;
 mod logs;
+mod pause;
 
 use clap::Subcommand;
 use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
@@ -32,6 +33,13 @@ pub(crate) enum RouteCommand {
         #[arg(short, long)]
         quiet: bool,
     },
+    /// Show a maintenance page for a host, or hold its requests
+    Pause(pause::PauseArgs),
+    /// End the pause of a host
+    Resume {
+        #[arg(value_name = "HOST")]
+        host: String,
+    },
     /// Try again now to obtain the certificates that have failed
     Retry {
         /// The default is every host
@@ -51,6 +59,8 @@ impl RouteCommand {
             Self::Import(args) => return args.run(client).await,
             Self::Logs(args) => logs::logs(args, client).await,
             Self::Ls { format, quiet } => list(client, &Style::new(format.as_deref(), quiet)).await,
+            Self::Pause(args) => pause::pause(args, client).await,
+            Self::Resume { host } => pause::resume(&host, client).await,
             Self::Retry { host } => retry(client, &host.unwrap_or_default()).await,
         };
         outcome.map(|()| EXIT_SUCCESS).map_err(Error::or_unsupported)
@@ -92,6 +102,7 @@ async fn list(client: &Client, style: &Style) -> Result<(), Error> {
             ("Problem", "PROBLEM"),
             ("Requests", "REQUESTS"),
             ("Errors", "ERRORS"),
+            ("Paused", "PAUSED"),
         ],
         identifier: "URL",
         rows: list.routes.iter().map(row).collect(),
@@ -118,12 +129,17 @@ fn row(route: &Route) -> Row {
         .with("Problem", certificate.problem)
         .with("Requests", responses.iter().sum::<u64>().to_string())
         .with("Errors", server_errors.to_string())
+        .with("Paused", route.pause.is_some().to_string())
 }
 
 /// Describes what is wrong with the routes, their certificates and the nodes.
 pub(crate) fn problems(list: &RouteList) -> SortedSet<String> {
-    let mut problems = SortedSet::new();
-    for Route { url, host, service, problem, certificate, .. } in &list.routes {
+    let mut problems: SortedSet<String> = list.warnings.iter().cloned().collect();
+    for Route { url, host, service, problem, certificate, pause, .. } in &list.routes {
+        if pause.is_some() {
+            let quote = if host.starts_with('*') { "'" } else { "" };
+            problems.insert(format!("host {host} is paused: end that with `shoal route resume {quote}{host}{quote}`"));
+        }
         if !problem.is_empty() {
             problems.insert(format!("route {url}: {problem}: see `shoal route logs {service}`"));
         }

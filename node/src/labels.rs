@@ -3,8 +3,8 @@
 //! Such a label has no effect, but earlier releases accepted it, so it is not refused. The managers validate the values
 //! of the labels that do have an effect.
 
-use shoal_proto::model::{AutoscaleSettings, Labels, ServiceSpec};
-use shoal_syntax::label::{self, AUTOSCALE_IDLE, Label, Object, PREFIX, SetBy};
+use shoal_proto::model::{AutoscaleSettings, Cluster, Labels, ServiceSpec};
+use shoal_syntax::label::{self, AUTOSCALE_IDLE, Label, Object, PREFIX, ROUTE, RouteOption, SetBy};
 
 use crate::limits::VALIDATION_ERRORS_MAX;
 
@@ -42,6 +42,12 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     for Label { key, needs, .. } in label::all().filter(|row| row.check_needs(&spec.labels).is_err()) {
         found.push(format!("label {key:?} has no effect without the label {}", needs.join(" or ")));
     }
+    if !spec.labels.contains_key(ROUTE) {
+        // The rows have neither selectors nor the names of headers.
+        let is_other_form = |key: &&String| RouteOption::parse(key).is_some_and(|option| option.row.key != *key);
+        let key = spec.labels.keys().find(is_other_form);
+        found.extend(key.map(|key| format!("label {key:?} has no effect without the label {ROUTE}")));
+    }
     if let Ok(Some(settings)) = AutoscaleSettings::from_labels(&spec.labels)
         && settings.min > 0
         && spec.labels.contains_key(AUTOSCALE_IDLE)
@@ -51,6 +57,18 @@ pub(crate) fn service_warnings(spec: &ServiceSpec) -> Vec<String> {
     found.extend(shoal_manager::backups::warnings::of_spec(spec));
     found.extend(warnings(&spec.task.container.labels, Object::Container));
     found
+}
+
+/// Returns a warning for each default of routes that an earlier release stored, and that is therefore not in effect.
+pub(crate) fn ignored_route_defaults(cluster: &Cluster) -> impl Iterator<Item = String> {
+    let is_default = |key: &str| RouteOption::parse(key).is_some_and(|it| it.row.objects.contains(&Object::Swarm));
+    let ignored =
+        cluster.spec.labels.keys().filter(move |key| is_default(key) && !cluster.routes.defaults.contains_key(*key));
+    ignored.take(VALIDATION_ERRORS_MAX).map(|key| {
+        format!(
+            "the swarm's label {key:?} has no effect, because an earlier release stored it: remove it with `shoal swarm update --label-rm KEY`, and add it again if routes should have this default"
+        )
+    })
 }
 
 /// Returns a warning for each label that seems meant for Shoal and has no effect on `target`.
@@ -65,14 +83,15 @@ pub(crate) fn warnings(labels: &Labels, target: Object) -> Vec<String> {
 
 fn warning(key: &str, target: Object) -> Option<String> {
     let noun = noun(target);
-    let Some(row) = nearest(key) else {
+    let known = label::find(key);
+    let Some(row) = known.or_else(|| nearest(key)) else {
         return key
             .starts_with(PREFIX)
             .then(|| format!("unknown label {key:?} has no effect on {noun}: the prefix {PREFIX:?} is reserved"));
     };
     let name = row.key;
     let advice = advice(row)?;
-    match (key == name, row.objects.contains(&target)) {
+    match (known.is_some(), row.objects.contains(&target)) {
         (true, true) => None,
         (true, false) => Some(format!("label {name} has no effect on {noun}: {advice}")),
         (false, true) => Some(format!("unknown label {key:?} has no effect on {noun}: did you mean {name}?")),
@@ -85,7 +104,7 @@ fn warning(key: &str, target: Object) -> Option<String> {
 /// Returns the label that `key` most likely stands for, by edit distance and ignoring case. Half of what
 /// follows the prefix may differ. A key without the prefix probably belongs to another tool, so only one edit may.
 fn nearest(key: &str) -> Option<&'static Label> {
-    let key = key.to_ascii_lowercase();
+    let key = key.split_once('@').map_or(key, |(name, _selector)| name).to_ascii_lowercase();
     let candidates = label::all().filter_map(|row| {
         let name = row.key;
         let edits_max = if key.starts_with(PREFIX) { (name.len() - PREFIX.len()) / 2 } else { 1 };
@@ -114,6 +133,7 @@ mod tests {
             ("SHOAL.REBALANCE", "shoal.rebalance"),
             ("shaol.schedule", "shoal.schedule"),
             ("shoal-schedule", "shoal.schedule"),
+            ("shoal.routes.compress@shop.example.com/api", "shoal.route.compress"),
         ] {
             let message = format!("unknown label \"{key}\" has no effect on a service: did you mean {expected}?");
             assert_eq!(warning(key, Object::Service), Some(message));
@@ -130,6 +150,7 @@ mod tests {
             ("shoal.privileged", Object::StandaloneContainer, "--container-label"),
             ("shoal.node-grace-period", Object::Service, "set it on the swarm"),
             ("shoal.at-most-one", Object::Swarm, "no effect on the swarm"),
+            ("shoal.route.request-header.X-Team@/api", Object::Container, "under deploy.labels"),
             ("shoal.version-of", Object::Service, "Shoal sets it"),
         ] {
             let message = warning(key, target).unwrap();
@@ -142,7 +163,16 @@ mod tests {
         for row in label::all() {
             assert!(row.objects.iter().all(|target| warning(row.key, *target).is_none()), "{}", row.key);
         }
-        for key in ["", "shoal", "schedule", "local.devices", "com.example.shoal.schedule", "größe"] {
+        for key in [
+            "shoal.route.allow@a.com/b",
+            "shoal.route.response-header.Server",
+            "",
+            "shoal",
+            "schedule",
+            "local.devices",
+            "com.example.shoal.schedule",
+            "größe",
+        ] {
             assert_eq!(warning(key, Object::Service), None);
         }
     }

@@ -139,7 +139,7 @@ impl ControlClient {
         call!(self, request, ControlReply::ServiceRemoved { warnings } => warnings)
     }
 
-    /// Updates a service and returns any warnings.
+    /// Updates a service or its routes, and returns any warnings.
     pub(super) async fn update_service(&self, request: ControlRequest) -> Result<Vec<String>, ApiError> {
         match self.call(request).await? {
             ControlReply::Done => Ok(Vec::new()),

@@ -1,7 +1,9 @@
 //! API backend for HTTP routes. It reads this manager's copy of the store, so it works without a quorum.
 
+use std::time::Duration;
+
 use shoal_api::types::{
-    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry,
+    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RoutePause, RouteRetry,
 };
 use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
 use shoal_async_trait::async_trait;
@@ -9,7 +11,7 @@ use shoal_collections::SortedSet;
 use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
-use shoal_proto::model::{Node, NodeId, Route};
+use shoal_proto::model::{ControlRequest, HostPause, Node, NodeId, Route};
 use shoal_proxy::control::{LogEntry, Request};
 use shoal_syntax::access::Right;
 use shoal_worker::ProxyHandle;
@@ -39,6 +41,13 @@ impl RouteBackend for Routes {
             convert::judge_traffic(&mut list);
         }
         Ok(list)
+    }
+
+    async fn set_pause(&self, host: &str, pause: Option<RoutePause>) -> Result<Vec<String>, ApiError> {
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        Caller::note(|entry| entry.object.clone_from(&host));
+        let pause = pause.map(|pause| HostPause { hold: Duration::from_nanos(pause.hold), message: pause.message });
+        self.nodes.swarm.control()?.update_service(ControlRequest::PauseHost { host, pause }).await
     }
 
     async fn floating_status(&self) -> Result<FloatingStatus, ApiError> {

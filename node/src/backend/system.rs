@@ -269,6 +269,7 @@ impl System {
                 info.warnings.extend(shoal_manager::version_skew(&nodes));
                 info.warnings.extend(rotation_warning(&cluster, &nodes));
                 info.warnings.extend(labels::warnings(&cluster.spec.labels, Object::Swarm));
+                info.warnings.extend(labels::ignored_route_defaults(&cluster));
                 info.warnings.extend(nodes.iter().filter_map(node_warning).take(WARNING_NODES_MAX));
                 info.nodes = nodes.len() as u64;
                 info.managers = nodes.iter().filter(|node| node.node.manager.is_some()).count() as u64;

@@ -1,13 +1,15 @@
 //! Describes HTTP routes, their certificates, their traffic and the floating addresses in the API's types.
 
-use shoal_api::types::{self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RouteTask, RouteTraffic};
+use shoal_api::types::{
+    self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RoutePause, RouteTask, RouteTraffic,
+};
 use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::now;
-use shoal_manager::routes::{Leaf, certificate_status, settings};
+use shoal_manager::routes::{Leaf, certificate_status, check_serving_nodes, settings, sign_in_service};
 use shoal_manager::{Tables, route_backends};
 use shoal_proto::model::{
-    FloatingAddressView, FloatingNode, FloatingStatus, Route, SecretOrConfig, SecretOrConfigId, Side, Timestamp,
-    normalize_path,
+    FloatingAddressView, FloatingNode, FloatingStatus, HostPause, Route, SecretOrConfig, SecretOrConfigId,
+    ServiceRoutes, Side, Timestamp, normalize_path,
 };
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::{LogEntry, Reply};
@@ -15,6 +17,7 @@ use shoal_syntax::access::{Right, Rights};
 use shoal_syntax::human::counted;
 
 use super::validation::timestamp;
+use crate::labels::ignored_route_defaults;
 
 /// Fewer recent errors do not make a route a problem.
 const ROUTE_ERRORS_MIN: u64 = 3;
@@ -45,6 +48,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         RouteList { http_port, https_port, latency_bounds: LATENCY_BOUNDS_MS.into(), ..RouteList::default() };
     let selected = matching_route(tables, host, path);
     let mut certificates = Certificates { tables, parsed: SortedMap::new() };
+    let mut needs_new_nodes = false;
     for (service, spec) in tables.routed_services() {
         let routes: Vec<&Route> =
             spec.routes.iter().filter(|route| host.is_empty() || selected == Some(route)).collect();
@@ -53,12 +57,15 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         }
         let name = &service.spec.name;
         let backends = route_backends(tables, service.id, Side::Stable);
-        let options: SortedMap<String, String> = service
-            .spec
-            .labels
-            .iter()
-            .filter_map(|(key, value)| Some((key.strip_prefix("shoal.route.")?.to_owned(), value.clone())))
-            .collect();
+        needs_new_nodes |=
+            !spec.suits_older_nodes() || spec.routes.iter().any(|it| tables.host_pause(&it.host).is_some());
+        for group in spec.groups.iter().filter(|group| selected.is_none_or(|route| group.routes.contains(route))) {
+            if let Some(auth) = group.middleware.as_ref().and_then(|middleware| middleware.forward_auth.as_ref())
+                && let Err(problem) = sign_in_service(tables, &service.spec, auth)
+            {
+                list.warnings.push(format!("route {} admits nobody, because {problem}", group.routes[0]));
+            }
+        }
         for route in routes {
             let certificate = if route.is_tls { certificates.describe(&route.host) } else { None };
             list.routes.push(types::Route {
@@ -68,7 +75,8 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
                 port: route.port,
                 ready_tasks: backends.len(),
                 asleep: service.is_asleep(),
-                options: options.clone(),
+                options: ServiceRoutes::values_for(&service.spec.labels, tables.route_defaults(), route),
+                pause: tables.host_pause(&route.host).map(route_pause),
                 certificate,
                 traffic: None,
                 problem: String::new(),
@@ -86,16 +94,28 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
             });
         }
     }
+    if needs_new_nodes {
+        list.warnings.extend(check_serving_nodes(tables, "newer route options or a pause").err());
+    }
+    list.warnings.extend(tables.cluster().into_iter().flat_map(|cluster| ignored_route_defaults(cluster)));
     list.routes.indirect_sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
     list.tasks.indirect_sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
     list
 }
 
+fn route_pause(pause: &HostPause) -> RoutePause {
+    RoutePause { hold: pause.hold.as_nanos().try_into().unwrap_or(u64::MAX), message: pause.message.clone() }
+}
+
 fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a Route> {
-    let mut host = host.trim_end_matches('.').to_ascii_lowercase();
-    if tables.host_services(&host).next().is_none() {
-        host = Route::wildcard_of(&host)?;
+    if host.is_empty() {
+        return None;
     }
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let wildcard = Route::wildcard_of(&host).unwrap_or_default();
+    let host = [host.as_str(), &wildcard, Route::CATCH_ALL]
+        .into_iter()
+        .find(|it| tables.host_services(it).next().is_some())?;
     let path = normalize_path(path);
     let routes = tables.routed_services().flat_map(|(_, spec)| &spec.routes);
     routes.filter(|route| route.host == host && route.matches(&path)).max_by_key(|route| route.path.len())

@@ -4,7 +4,7 @@ use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{
-    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry,
+    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RoutePause, RouteRetry,
 };
 
 /// Reports the routes, and the traffic and the logs of the nodes' proxies.
@@ -12,6 +12,9 @@ use crate::types::{
 pub trait RouteBackend: Send + Sync {
     /// With a host, it lists only the route that would get a request for that host and path.
     async fn routes(&self, host: &str, path: &str, asks_nodes: bool) -> Result<RouteList, ApiError>;
+
+    /// Pauses a host, or resumes it without `pause`. Returns warnings about the nodes that did not confirm it.
+    async fn set_pause(&self, host: &str, pause: Option<RoutePause>) -> Result<Vec<String>, ApiError>;
 
     async fn floating_status(&self) -> Result<FloatingStatus, ApiError>;
 

@@ -125,6 +125,8 @@ endpoints! {
 
     // HTTP routes
     GET    "/shoal/routes" View Stacks => http_routes::list;
+    POST   "/shoal/routes/pause" Operate Stacks => http_routes::pause;
+    POST   "/shoal/routes/resume" Operate Stacks => http_routes::resume;
     POST   "/shoal/routes/ca" View Stacks => http_routes::ca, Quiet;
     POST   "/shoal/routes/retry" Operate Stacks => http_routes::retry;
     POST   "/shoal/routes/logs" Logs Stacks => http_routes::logs, Quiet;

@@ -3,7 +3,7 @@
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::types::AccessLogRequest;
+use crate::types::{AccessLogRequest, ServiceUpdateResponse};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     response::json(
@@ -12,6 +12,16 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
             .routes(call.params.text("host"), call.params.text("path"), call.params.flag("nodes"))
             .await?,
     )
+}
+
+pub(super) async fn pause(app: &App, call: &Call) -> HandlerResult {
+    let warnings = app.backend.http_routes.set_pause(call.params.text("host"), Some(call.json()?)).await?;
+    response::json(&ServiceUpdateResponse { warnings })
+}
+
+pub(super) async fn resume(app: &App, call: &Call) -> HandlerResult {
+    let warnings = app.backend.http_routes.set_pause(call.params.text("host"), None).await?;
+    response::json(&ServiceUpdateResponse { warnings })
 }
 
 pub(super) async fn floating(app: &App, _: &Call) -> HandlerResult {

@@ -118,7 +118,7 @@ pub use resources::{
 };
 pub use route::{
     AccessLog, AccessLogEntry, AccessLogRequest, NodeTraffic, ProxyNode, Route, RouteCa, RouteCertificate, RouteList,
-    RouteRetry, RouteTask, RouteTraffic,
+    RoutePause, RouteRetry, RouteTask, RouteTraffic,
 };
 pub use secret::{Config, ConfigSpec, Secret, SecretSpec};
 pub use service::{

@@ -19,6 +19,9 @@ pub struct RouteList {
     pub https_port: u16,
     /// The bounds of `RouteTraffic::latencies`, in milliseconds.
     pub latency_bounds: Vec<u32>,
+    /// The options of those routes, and the swarm's defaults, that cannot take effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -32,12 +35,24 @@ pub struct Route {
     pub ready_tasks: usize,
     /// The service has no task until a request arrives.
     pub asleep: bool,
-    /// The `shoal.route.*` labels, without that prefix.
+    /// The `shoal.route.*` labels of the service or the swarm that apply to it, without that prefix and a selector.
     pub options: SortedMap<String, String>,
+    /// Set while its host is paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<RoutePause>,
     pub certificate: Option<RouteCertificate>,
     pub traffic: Option<RouteTraffic>,
     /// Describes the failures of its recent requests, if the nodes were asked for them.
     pub problem: String,
+}
+
+/// Also the body of `POST /shoal/routes/pause`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RoutePause {
+    /// The nanoseconds that a request waits for the end of the pause, before it gets the maintenance page.
+    pub hold: u64,
+    pub message: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! A swarm without HTTP routes.
 
 use shoal_api::types::{
-    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RouteRetry,
+    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RoutePause, RouteRetry,
 };
 use shoal_api::{ApiError, RouteBackend};
 use shoal_async_trait::async_trait;
@@ -12,6 +12,10 @@ use super::Fake;
 impl RouteBackend for Fake {
     async fn routes(&self, _: &str, _: &str, _: bool) -> Result<RouteList, ApiError> {
         Ok(RouteList::default())
+    }
+
+    async fn set_pause(&self, host: &str, pause: Option<RoutePause>) -> Result<Vec<String>, ApiError> {
+        Ok(vec![format!("{host}: {:?}", pause.map(|pause| pause.hold))])
     }
 
     async fn floating_status(&self) -> Result<FloatingStatus, ApiError> {

@@ -1,0 +1,42 @@
+//! `shoal route pause` and `shoal route resume`.
+
+use std::time::Duration;
+
+use clap::Args;
+use shoal_api::types::{RoutePause, ServiceUpdateResponse};
+use shoal_syntax::duration;
+
+use crate::error::Error;
+use crate::escape;
+use crate::output::console::{note, print_line};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(crate) struct PauseArgs {
+    /// Let each request wait this long for the end of the pause, such as 30s
+    #[arg(long, value_name = "duration", value_parser = duration::parse)]
+    hold: Option<Duration>,
+    /// Text for the maintenance page
+    #[arg(long, value_name = "string")]
+    message: Option<String>,
+    #[arg(value_name = "HOST")]
+    host: String,
+}
+
+pub(super) async fn pause(args: PauseArgs, client: &Client) -> Result<(), Error> {
+    let hold = args.hold.unwrap_or_default().as_nanos().try_into().unwrap_or(u64::MAX);
+    let body = RoutePause { hold, message: args.message.unwrap_or_default() };
+    let call = client.post("/shoal/routes/pause", "pause the host").query("host", &args.host);
+    report(&args.host, &call.json(&body).fetch().await?)
+}
+
+pub(super) async fn resume(host: &str, client: &Client) -> Result<(), Error> {
+    report(host, &client.post("/shoal/routes/resume", "resume the host").query("host", host).fetch().await?)
+}
+
+fn report(host: &str, response: &ServiceUpdateResponse) -> Result<(), Error> {
+    for warning in &response.warnings {
+        note(&format!("WARNING: {}", escape::line(warning)));
+    }
+    print_line(host)
+}
