@@ -10,7 +10,7 @@ use crate::transport::Client;
 #[derive(Args, Debug)]
 pub(crate) struct AllowArgs {
     stack: String,
-    /// KIND is host, port, bind, network, alias, volume, secret, config, backup, api, capability, sysctl, ulimit, resource or log-driver
+    /// KIND is host, port, bind, network, alias, volume, secret, config, forward-auth, backup, api, capability, sysctl, ulimit, resource or log-driver
     #[arg(value_name = "KIND=VALUE", value_parser = parse)]
     allowances: Vec<(Allowance, String)>,
 }

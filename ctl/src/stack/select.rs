@@ -122,9 +122,13 @@ fn remove_unused_data(stack: &mut Stack) {
             configs.extend(container.configs.iter().map(|used| used.config_name.clone()));
         }
         // A label may omit the stack's prefix.
-        let secret_labels = label::all().filter(|row| matches!(row.value, Value::Secret(_)));
-        for name in secret_labels.filter_map(|row| spec.labels.get(row.key)) {
-            secrets.extend([name.clone(), format!("{}_{name}", stack.name)]);
+        for (key, name) in &spec.labels {
+            let used = match label::find(key).map(|row| &row.value) {
+                Some(Value::Secret(_)) => &mut secrets,
+                Some(Value::Config(_)) => &mut configs,
+                _ => continue,
+            };
+            used.extend([name.clone(), format!("{}_{name}", stack.name)]);
         }
     }
     stack.secrets.retain(|secret| secrets.contains(&secret.spec.name));
