@@ -10,6 +10,7 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::error::Error;
+use crate::escape;
 use crate::limits::DNS_TIMEOUT;
 use crate::output::human::timestamp_unix;
 use crate::route::problems;
@@ -83,10 +84,9 @@ impl UrlExplanation {
             if route.certificate.as_ref().is_some_and(|certificate| certificate.state == "pending") {
                 problems.push("the certificate is still being obtained".to_owned());
             }
-            if route.ready_tasks == 0
-                && !route.asleep
-                && route.options.get("redirect").is_none_or(|target| target == host)
-            {
+            let target = |option: &str| route.options.get(option).filter(|target| *target != "off");
+            let redirects = target("redirect-to").is_some() || target("redirect").is_some_and(|target| target != host);
+            if route.ready_tasks == 0 && !route.asleep && !redirects {
                 problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
             }
         }
@@ -102,7 +102,7 @@ impl UrlExplanation {
         let mut lines = Vec::new();
         for route in &self.list.routes {
             lines.push(("Route", format!("{} to port {} of {}", route.url, route.port, route.service)));
-            lines.extend(route.options.iter().map(|(key, value)| ("Option", format!("{key}={value}"))));
+            lines.extend(route.options.iter().map(|(key, value)| ("Option", escape::line(&format!("{key}={value}")))));
             if let Some(certificate) = &route.certificate {
                 let expiry =
                     certificate.not_after.map(|at| format!(", until {}", timestamp_unix(at.0.unix_timestamp())));

@@ -277,7 +277,8 @@
  * @typedef {{Routes: Route[], Tasks: RouteTask[], Nodes: {NodeID: string, Hostname: string, Error: string}[],
  *   LatencyBounds: number[]}} RouteList
  * @typedef {{URL: string, Host: string, Service: string, ReadyTasks: number, Asleep: boolean, Traffic: Traffic | null,
- *   Certificate: {State: string, NotAfter: string | null, Problem: string} | null, Problem?: string}} Route
+ *   Certificate: {State: string, NotAfter: string | null, Problem: string} | null, Problem?: string,
+ *   Options?: Record<string, string>, Pause?: {Message: string}}} Route
  * @typedef {{ID: string, Name: string, Service: string, Hostname: string, Traffic: Traffic | null}} RouteTask
  * @typedef {{Responses: number[], Latencies: number[], TotalMicroseconds: number}} Traffic
  */

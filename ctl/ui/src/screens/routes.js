@@ -53,12 +53,15 @@ export function routeScreen(address) {
 
 /** @param {Route} route */
 function details(route) {
+  const options = Object.entries(route.Options ?? {}).map(([name, value]) => h('div', {}, `${name}=${value}`));
   return facts([
     [
       'Service',
       [serviceOf(route), h('span.muted', {}, `, ${route.Asleep ? 'asleep' : count(route.ReadyTasks, 'ready task')}`)],
     ],
     route.Certificate !== null && ['Certificate', certificateStatus(route)],
+    route.Pause !== undefined && ['Paused', route.Pause.Message || 'yes'],
+    options.length > 0 && ['Options', options],
   ]);
 }
 
@@ -93,7 +96,7 @@ function cards(list) {
           style: 'text',
         },
         { title: 'Service', cell: serviceOf, style: 'wide' },
-        { title: 'Ready', cell: (route) => (route.Asleep ? 'asleep' : number(route.ReadyTasks)), style: 'wide' },
+        { title: 'Ready', cell: readiness, style: 'wide' },
         { title: 'Certificate', cell: certificateStatus, style: 'wide' },
         {
           title: 'Expires',
@@ -112,6 +115,12 @@ function cards(list) {
       ]),
     ),
   ];
+}
+
+/** @param {Route} route */
+function readiness(route) {
+  if (route.Pause) return statusText({ tone: 'busy', label: 'paused' });
+  return route.Asleep ? 'asleep' : number(route.ReadyTasks);
 }
 
 /** @param {Route} route */
