@@ -1,9 +1,9 @@
 //! Swarm-wide settings: the flags that `init` and `update` share, and `shoal swarm update`.
 
 use clap::Args;
-use shoal_api::types::{Driver, SwarmSpec};
+use shoal_api::types::{Driver, SwarmSpec, SystemInfo};
 use shoal_syntax::label::{
-    ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
+    ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, ROUTE_OPTION_PREFIX, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
 };
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
@@ -127,6 +127,9 @@ pub(crate) fn limited_logs(size: &str) -> Driver {
 /// Runs `shoal swarm update`.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch(client).await?;
+    if to_map(&args.label_add).keys().any(|key| key.starts_with(ROUTE_OPTION_PREFIX)) {
+        check_route_defaults(client).await?;
+    }
     let mut spec = swarm.cluster.spec.clone();
     spec.labels.retain(|key, _| !args.label_rm.contains(key));
     spec.labels.extend(to_map(&args.label_add));
@@ -159,6 +162,14 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
         print(&unlock_text(&fetch_unlock_key(client).await?))?;
     }
     Ok(())
+}
+
+/// An older daemon would store a default for routes, and ignore it.
+async fn check_route_defaults(client: &Client) -> Result<(), Error> {
+    const FORMAT_VERSION_MIN: u32 = 16;
+    let action = "set a default for routes";
+    let info: SystemInfo = client.get("/info", action).fetch().await?;
+    if info.format_version < FORMAT_VERSION_MIN { Err(Error::Unsupported { action }) } else { Ok(()) }
 }
 
 impl SettingsFlags {

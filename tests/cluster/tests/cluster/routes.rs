@@ -140,6 +140,15 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
         ],
     );
 
+    swarm.cli_ok("route pause shop.internal");
+    assert_has(&curl(&swarm, 1, "https://shop.internal").err, &["503"]);
+    assert_has(&swarm.cli_ok("explain https://shop.internal"), &["shoal route resume shop.internal"]);
+    swarm.cli_ok("route resume shop.internal");
+    swarm.cli_ok("swarm update --label-add shoal.route.response-header.X-Team=all");
+    swarm.cli_ok("service update -d --label-add shoal.route.response-header.X-Team@shop.internal=shop web");
+    assert_has(curl(&swarm, 1, "-i https://shop.internal").ok(), &["x-team: shop", "v1"]);
+    assert_has(&swarm.cli_ok("explain https://shop.example.com"), &["response-header.x-team=all"]);
+
     swarm.cli_ok("swarm update --proxy-https-port 8443 --proxy-nodes node.role==worker");
     wait_has("v1https://shop.internal:8443/", || curl(&swarm, 1, "-w %{url_effective} shop.internal | tr -d '\n'"));
     wait_until_eq("the old ports are open", TIMEOUT, &false, || listens(&swarm, 0, 80) || listens(&swarm, 1, 443));
