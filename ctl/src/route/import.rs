@@ -167,7 +167,7 @@ fn add_services(config: &mut Config, document: &Value, is_own: bool) {
     }
 }
 
-/// An option gets a selector unless all of the service's routes have the same value.
+/// An option gets the widest selector whose routes all have its value.
 fn add_labels(routers: &[Router], output: &mut Value) {
     let mut services: SortedMap<&String, SortedMap<String, (u16, &Route)>> = SortedMap::new();
     for (converted, route) in overlap::routes(routers).filter(|(_, route)| !overlap::is_replaced(route, routers)) {
@@ -182,8 +182,15 @@ fn add_labels(routers: &[Router], output: &mut Value) {
             let scheme = if route.is_tls { "" } else { "http://" };
             addresses.push(format!("{scheme}{}:{port}", selector.trim_end_matches('/')));
             for (key, value) in &route.options {
-                let is_shared = routes.values().all(|(_, other)| other.options.get(key) == Some(value));
-                labels.insert(if is_shared { key.clone() } else { format!("{key}@{selector}") }, value.clone());
+                let mut others = routes.values().filter(|(_, other)| other.options.get(key) != Some(value));
+                let key = if others.clone().next().is_none() {
+                    key.clone()
+                } else if others.any(|(_, other)| other.term.host == route.term.host) {
+                    format!("{key}@{selector}")
+                } else {
+                    format!("{key}@{}", route.term.host)
+                };
+                labels.insert(key, value.clone());
             }
             if let Some(secret) = route.options.get(ROUTE_BASIC_AUTH) {
                 output["secrets"][secret]["file"] = format!("{secret}.htpasswd").into();

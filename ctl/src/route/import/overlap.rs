@@ -71,7 +71,7 @@ fn problem(router: &Router, all: &[Router]) -> Option<String> {
             let is_narrower =
                 if term.host == own.host { is_below(&term.path, &own.path) } else { own.covers(&term.host) };
             if !is_narrower || !routes(all).any(|(_, it)| it.term.host == term.host && it.term.path == term.path) {
-                let state = if other.outcome.is_ok() { "has priority" } else { "is not converted" };
+                let state = if other.outcome.is_ok() { "has no lower priority" } else { "is not converted" };
                 return Some(format!("it would get the requests of router {}, which {state}", other.name));
             }
         }
