@@ -1,21 +1,24 @@
 //! Serves one client's connection, within its time limits.
+//!
+//! hyper's buffers would be most of an idle HTTP/1 connection's memory, so hyper has the stream only during requests.
 
+use std::future::poll_fn;
 use std::net::IpAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::activity::{Activity, Watched};
+use crate::activity::{Activity, Stream, Watched};
 use crate::limits::{
     HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
 };
@@ -42,14 +45,17 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
     }
     let peer = Arc::new(Peer { shared, thread, activity: Arc::default(), origin: Origin::new(address, tls.is_some()) });
     let (close, closing) = oneshot::channel();
-    let serving = match tls {
+    let stream: Box<dyn Stream> = match tls {
         Some(tls) => {
             let tls = if settings.trusts(peer.origin.address) { tls.trusted } else { tls.public };
             let stream = timeout_at(deadline, tls.accept(stream)).await.ok()?.ok()?;
-            shoal_spawn::spawn(serve(Box::new(stream), Arc::clone(&peer), permit, closing))
+            peer.activity.is_http2.store(stream.get_ref().1.alpn_protocol() == Some(b"h2"), Relaxed);
+            Box::new(stream)
         }
-        None => shoal_spawn::spawn(serve(stream, Arc::clone(&peer), permit, closing)),
+        None => Box::new(stream),
     };
+    let stream = Watched::new(stream, Arc::clone(&peer.activity), permit);
+    let serving = shoal_spawn::spawn(serve(Box::new(stream), Arc::clone(&peer), closing));
     let connection = serving.abort_handle();
     // A task of its own, so that its timers are not polled for each request.
     shoal_spawn::spawn(async move {
@@ -61,30 +67,65 @@ pub(crate) async fn open(shared: Arc<Shared>, accepted: Accepted) -> Option<()> 
     Some(())
 }
 
-async fn serve(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: Arc<Peer>,
-    permit: OwnedSemaphorePermit,
-    closing: oneshot::Receiver<()>,
-) {
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().max_buf_size(2 * HEADER_BYTES_MAX).title_case_headers(true);
-    builder.http2().max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEADER_BYTES_MAX as u32);
-    builder
-        .http2()
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW);
-    let stream = TokioIo::new(Watched::new(stream, Arc::clone(&peer.activity), permit));
-    // The box keeps a request's state out of an idle connection.
-    let service = service_fn(move |request| Box::pin(request::handle(Arc::clone(&peer), request)));
-    let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service));
+/// Errors of a connection concern only its client.
+async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::Receiver<()>) -> Option<()> {
+    if peer.activity.is_http2.load(Relaxed) || stream.has_http2_preface().await.ok()? {
+        return Box::pin(serve_http2(stream, &peer, closing)).await.ok();
+    }
+    loop {
+        stream = Box::pin(serve_http1(stream, &peer, &mut closing)).await?;
+        next_wake().await;
+    }
+}
+
+/// Returns the stream as soon as it is idle. This task is then woken by the next input, or by `closing`.
+async fn serve_http1(
+    stream: Box<Watched>,
+    peer: &Arc<Peer>,
+    closing: &mut oneshot::Receiver<()>,
+) -> Option<Box<Watched>> {
+    let service = service_fn(|request| request::handle(Arc::clone(peer), request));
+    let mut connection = http1::Builder::new()
+        .max_buf_size(2 * HEADER_BYTES_MAX)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
+    let idle = poll_fn(|_| if peer.activity.is_idle.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending });
     tokio::select! {
         biased;
-        _ = &mut connection => return,
-        _ = closing => connection.as_mut().graceful_shutdown(),
+        _ = &mut connection => return None,
+        _ = closing => {}
+        () = idle => {
+            let parts = connection.into_parts()?;
+            return parts.read_buf.is_empty().then(|| parts.io.into_inner());
+        }
     }
-    // Errors of the connection concern only its client.
+    Pin::new(&mut connection).graceful_shutdown();
     drop(connection.await);
+    None
+}
+
+/// Completes when the task is polled again, for whatever reason.
+fn next_wake() -> impl Future<Output = ()> {
+    let mut has_waited = false;
+    poll_fn(move |_| if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending })
+}
+
+async fn serve_http2(stream: Box<Watched>, peer: &Arc<Peer>, closing: oneshot::Receiver<()>) -> hyper::Result<()> {
+    let service = service_fn(|request| Box::pin(request::handle(Arc::clone(peer), request)));
+    let mut connection = http2::Builder::new(TokioExecutor::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX as u32)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW)
+        .serve_connection(TokioIo::new(stream), service);
+    tokio::select! {
+        biased;
+        outcome = &mut connection => return outcome,
+        _ = closing => {}
+    }
+    Pin::new(&mut connection).graceful_shutdown();
+    connection.await
 }
 
 /// Asks the connection to close when it is idle or the proxy stops, and aborts it when it does not make progress.

@@ -33,8 +33,7 @@ impl HeadScan {
             return None;
         }
         if request != self.request {
-            let is_aligned = request == self.request + 1 && self.bytes_after_head == activity.body_bytes.load(Relaxed);
-            *self = Self { request, is_unaligned: self.is_unaligned || !is_aligned, ..Self::default() };
+            *self = Self { request, is_unaligned: !self.is_between_requests(activity), ..Self::default() };
         }
         let mut escaped: Option<Vec<u8>> = None;
         let mut copied = 0;
@@ -52,6 +51,15 @@ impl HeadScan {
             self.advance(activity, *byte);
         }
         escaped.map(|start| [&start, &bytes[copied..]].concat())
+    }
+
+    /// Returns whether the scanned request has been answered, and the input so far ends exactly with its body.
+    pub(crate) fn is_between_requests(&self, activity: &Activity) -> bool {
+        let next = self.request + 1;
+        !self.is_unaligned
+            && activity.started.load(Relaxed) == next
+            && activity.finished.load(Relaxed) == next
+            && activity.body_bytes.load(Relaxed) == self.bytes_after_head
     }
 
     fn is_refused(&mut self, byte: u8) -> bool {

@@ -5,6 +5,7 @@ mod balancing;
 mod compression;
 mod fixture;
 mod forward_auth;
+mod idle;
 mod middleware;
 mod nginx;
 mod options;
