@@ -87,7 +87,8 @@ pub use held::{KEEPER_DIRECTORY, held_api_socket};
 pub use host_usage::{HostCpu, HostMemory, InterfaceCounters, TrafficCounters, host_interfaces};
 pub use lifecycle::WaitFor;
 pub use logs::{
-    LogPattern, LogPatternError, LogQuery, LogRecord, OutputStream, log_size, read_log_file, rotated_log_path,
+    LogPattern, LogPatternError, LogQuery, LogRecord, OutputStream, log_size, read_log_backwards, read_log_file,
+    rotated_log_path,
 };
 pub use meter::NetworkUsage;
 pub use move_manifest::{FinalState, MoveContent, MoveManifest, MoveStage};

@@ -13,6 +13,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 use super::join::TailSearch;
+use super::line::{Entry, LogRecord};
 use crate::limits::{LOG_CHUNK_BYTES, LOG_LINE_BYTES_MAX, LOG_POLL};
 
 /// An open log file. The inode identifies it, because rotation changes its name.
@@ -113,6 +114,19 @@ pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Re
         files[0].file.seek(SeekFrom::Start(offset)).await?;
     }
     Ok(search.skip)
+}
+
+/// Passes a log's entries to `visit`, last first, until it returns false. It does not join the parts of a long line.
+pub async fn read_log_backwards(path: &Path, visit: &mut (dyn FnMut(LogRecord) -> bool + Send)) -> io::Result<()> {
+    for LogFile { mut file, .. } in open_all(path).await?.into_iter().rev() {
+        let mut entries = Backwards { position: file.seek(SeekFrom::End(0)).await?, buffer: Vec::new() };
+        while let Some((_, entry)) = entries.previous(&mut file).await? {
+            if Entry::parse(&entry).is_some_and(|entry| !visit(entry.record)) {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Reads a file's entries, last first.

@@ -13,7 +13,7 @@ mod plugin;
 mod reader;
 mod shipper;
 
-pub use files::{log_size, numbered as rotated_log_path};
+pub use files::{log_size, numbered as rotated_log_path, read_log_backwards};
 pub use line::{LogRecord, OutputStream};
 pub use pattern::{LogPattern, LogPatternError};
 pub(crate) use reader::read_log;
