@@ -12,7 +12,7 @@
 #   engine                         run, build, push, save and pull, beside docker.io
 #   oci-runtime                    run of /bin/true, beside crun and runc
 #   releases                       shoal up, beside Compose and docker.io
-#   proxy proxy-failures           HTTPS routes, beside nginx and Traefik
+#   proxy proxy-failures h2spec    HTTPS routes, beside nginx, HAProxy and Traefik
 #   canary                         the requests that a faulty version gets until it is rolled back
 #   autoscale                      the time until enough tasks run after ten times the load
 #   wake sleeping                  the first request to a sleeping service, and the cost of 1,000 such services

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{Follower, Swarm, wait_until_eq};
 
-use super::peers::{self, Proxy};
+use super::peers::{self, NAMES, Proxy};
 use super::site::{self, command, number_before, shell, wrk_failures};
 use crate::footprint::{cpu_seconds, mib, proportional_kib};
 use crate::measurement::WAIT_TIMEOUT;
@@ -14,14 +14,15 @@ pub(super) fn measure() {
     crate::interrupt::watch();
     let swarm = site::start(1);
     let proxies = peers::start(&swarm);
-    println!("| Work | Shoal | nginx | Traefik | Shoal / nginx | Shoal / Traefik |\n|---|---|---|---|---|---|");
+    println!("| Work | {} | Shoal / nginx | Shoal / HAProxy |\n{}|", NAMES.join(" | "), "|---".repeat(7));
     let compare = |name: &str, rounds: usize, work: &dyn Fn(&Proxy) -> f64| {
-        let mut results: Vec<[f64; 3]> = (0..rounds).map(|_| proxies.each_ref().map(work)).collect();
-        let [shoal, nginx, traefik] = [0, 1, 2].map(|index| {
+        let mut results: Vec<[f64; 4]> = (0..rounds).map(|_| proxies.each_ref().map(work)).collect();
+        let [shoal, nginx, haproxy, traefik] = [0, 1, 2, 3].map(|index| {
             results.sort_by(|a, b| a[index].total_cmp(&b[index]));
             results[rounds / 2][index]
         });
-        println!("| {name} | {shoal:.1} | {nginx:.1} | {traefik:.1} | {:.2} | {:.2} |", shoal / nginx, shoal / traefik);
+        let ratios = format!("{:.2} | {:.2}", shoal / nginx, shoal / haproxy);
+        println!("| {name} | {shoal:.1} | {nginx:.1} | {haproxy:.1} | {traefik:.1} | {ratios} |");
     };
     let load = |proxy: &Proxy, tool: &str| shell(&swarm, 0, &format!("{tool} https://localhost:{}", proxy.port));
     let h2load = |proxy: &Proxy, options: &str, label: &str| {

@@ -3,13 +3,15 @@
 
 mod cost;
 mod failures;
+mod h2spec;
 mod peers;
 mod site;
 mod traffic;
 
-pub(crate) const ALL: [(&str, fn()); 6] = [
+pub(crate) const ALL: [(&str, fn()); 7] = [
     ("proxy", cost::measure),
     ("proxy-failures", failures::measure),
+    ("h2spec", h2spec::measure),
     ("canary", traffic::canary),
     ("autoscale", traffic::autoscale),
     ("wake", traffic::wake),
