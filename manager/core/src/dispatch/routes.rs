@@ -148,7 +148,8 @@ fn original_ports(tables: &Tables, task: &Task) -> SortedMap<u16, u16> {
 
 fn settings_record(tables: &Tables) -> ProxySettings {
     let error_page = default_error_page(tables).map(|page| text::decode_lossy(page.spec.data.reveal()));
-    ProxySettings { error_page, ..settings(tables) }
+    let log_driver = tables.cluster().and_then(|cluster| cluster.spec.log_driver.clone());
+    ProxySettings { error_page, log_driver, ..settings(tables) }
 }
 
 /// Returns a record with the options and what they name. The proxy fails closed if any of that is missing.

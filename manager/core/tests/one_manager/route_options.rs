@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlRequest, HostPause, NodeDescription, Rollback, RouteKey, RouteRecord, SecretOrConfigKind,
+    ControlRequest, HostPause, LogDriver, NodeDescription, Rollback, RouteKey, RouteRecord, SecretOrConfigKind,
     SecretOrConfigSpec, ServiceRecord,
 };
 
@@ -207,4 +207,18 @@ fn what_a_serving_node_is_too_old_for_is_refused() {
     configure(&mut host, "shoal.route.max-body=9 shoal.route.compress=true").unwrap();
     configure(&mut host, "shoal.proxy.nodes=node.labels.edge==true").unwrap();
     pause(&mut host, "a.com", 0, "").unwrap();
+}
+
+#[test]
+fn the_proxies_get_the_swarms_log_limits() {
+    let mut host = swarm();
+    create(&mut host, "web", "a.com:80").unwrap();
+    let mut cluster = (**host.plane.tables().cluster().unwrap()).clone();
+    let options = [("max-size".to_owned(), "1m".to_owned())].into();
+    let driver = Some(LogDriver { name: "json-file".to_owned(), options });
+    cluster.spec.log_driver.clone_from(&driver);
+    let spec = Box::new(cluster.spec);
+    host.request(ControlRequest::UpdateCluster { version: cluster.meta.version, spec, rotation: Default::default() })
+        .unwrap();
+    assert_eq!(host.routes.settings().unwrap().log_driver, driver);
 }
