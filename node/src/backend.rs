@@ -4,6 +4,7 @@
 //! `control` is the client for the managers. This is the only place in the daemon where errors are converted to API errors.
 
 mod access;
+mod access_log;
 mod alerts;
 mod audit;
 mod audit_copies;

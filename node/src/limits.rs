@@ -183,6 +183,15 @@ pub(crate) const IMAGE_CHECK_RETENTION: Duration = Duration::from_secs(3600);
 /// The requests in one response of the access log. The nodes share it equally.
 pub(crate) const ACCESS_LOG_ENTRIES_MAX: usize = 100_000;
 
+/// One node's part of them, which must fit into a response between nodes.
+pub(crate) const ACCESS_LOG_NODE_ENTRIES_MAX: usize = 10_000;
+
+/// A search of the access log ends when it has counted this many more requests than it returns.
+pub(crate) const ACCESS_LOG_SURPLUS_MAX: u64 = 1000;
+
+/// How long a manager waits for the nodes to search their access logs.
+pub(crate) const ACCESS_LOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The size at which each of the audit log's files is rotated. One earlier file is kept.
 pub(crate) const AUDIT_FILE_BYTES: u64 = 16 << 20;
 

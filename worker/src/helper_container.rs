@@ -83,12 +83,21 @@ impl Helper {
         None
     }
 
-    pub(crate) async fn start(&mut self, kind: &str) -> io::Result<(ContainerId, Channel)> {
+    /// Without `log`, the output goes to a small file in the exec root.
+    pub(crate) async fn start(&mut self, kind: &str, log: Option<LogSpec>) -> io::Result<(ContainerId, Channel)> {
         sleep_until(self.next_start).await;
         self.next_start = Instant::now() + HELPER_RETRY;
         // The engine leaves the containers of plugins alone, so a helper's is named like one.
         let id = ContainerId::for_plugin(&format!("{kind}{:08x}", rand::random::<u32>())).map_err(io::Error::other)?;
-        let spec = self.prepare(&id)?;
+        let log = log.unwrap_or_else(|| LogSpec {
+            path: self.directory.join("output.log"),
+            max_size: Some(HELPER_LOG_BYTES),
+            max_files: 2,
+            attributes: SortedMap::new(),
+        });
+        let failure = format!("the {} did not start: see {}", self.name, log.path.display());
+        let mut spec = self.prepare(&id)?;
+        spec.log = Some(log);
         if let Err(error) = self.on_keeper(&id, move |keeper, _| keeper.run(&spec)).await {
             shoal_fs::remove_tree(&self.directory.join(id.as_str()))?;
             return Err(error);
@@ -101,8 +110,7 @@ impl Helper {
                 Err(_) => self.delete(&id).await?,
             }
         }
-        let log = self.directory.join("output.log");
-        Err(io::Error::other(format!("the {} did not start: see {}", self.name, log.display())))
+        Err(io::Error::other(failure))
     }
 
     async fn connect(&self, id: &ContainerId) -> io::Result<(ContainerId, Channel)> {
@@ -144,12 +152,6 @@ impl Helper {
             .map(|path| bind(path.as_ref(), path, true))
             .chain([bind(&self.program, self.command, true), bind(&run, "/run", false)])
             .collect();
-        spec.log = Some(LogSpec {
-            path: self.directory.join("output.log"),
-            max_size: Some(HELPER_LOG_BYTES),
-            max_files: 2,
-            attributes: SortedMap::new(),
-        });
         Ok(spec)
     }
 

@@ -40,7 +40,7 @@ pub use executor::process_problems;
 pub use history::History;
 pub use log_archive::LogRetention;
 pub use moves::{FoundContainer, find_container, find_local_container};
-pub use proxy::{PROXY_DIRECTORY, ProxyHandle};
+pub use proxy::{LogVisitor, LogWalk, PROXY_DIRECTORY, ProxyHandle};
 pub use swarm::{Authority, Connect, SwarmSession, WorkerEvent};
 pub use tunnel::{TUNNEL_DIRECTORY, TUNNEL_PROGRAM, run_tunnel};
 pub use worker::{Worker, WorkerHandle, has_containers};

@@ -165,6 +165,10 @@ pub(crate) const PROXY_BUSY_POLL: Duration = Duration::from_millis(200);
 /// The pause between starts of a helper, and between looks at the proxies that are stopping.
 pub(crate) const HELPER_RETRY: Duration = Duration::from_secs(1);
 
+/// The access log's files if neither the swarm nor the node limits logs. The log driver `local` has the same.
+pub(crate) const ACCESS_LOG_FILE_BYTES: u64 = 20 << 20;
+pub(crate) const ACCESS_LOG_FILES: u32 = 5;
+
 /// The size of each of the two files of a helper's own output.
 pub(crate) const HELPER_LOG_BYTES: u64 = 64 << 10;
 

@@ -1,8 +1,9 @@
 //! Keeps an HTTP proxy running while this node has routes, and passes it their changes.
 //!
-//! A proxy from another program file, or for other ports, is replaced. Its successor accepts on the same sockets before it
+//! A proxy from another program file, or for other ports or log limits, is replaced. Its successor accepts on the same sockets before it
 //! is told to stop, so no connection is refused. Nothing is touched until a manager has sent the routes.
 
+mod access_log;
 mod process;
 
 use std::io;
@@ -18,6 +19,8 @@ use tokio::time::{sleep, timeout};
 use crate::limits::{
     HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT, PROXY_APPLY_WAIT, PROXY_BUSY_POLL, REQUEST_QUEUE_CAPACITY,
 };
+pub(crate) use access_log::AccessLogFiles;
+pub use access_log::{LogVisitor, LogWalk};
 pub use process::PROXY_DIRECTORY;
 pub(crate) use process::Processes;
 
@@ -30,6 +33,7 @@ pub struct ProxyHandle {
     busy_tasks: watch::Receiver<SortedSet<TaskId>>,
     queries: mpsc::Sender<Query>,
     urgent: Arc<Notify>,
+    log: AccessLogFiles,
 }
 
 #[derive(Debug, Default)]
@@ -88,6 +92,21 @@ impl ProxyHandle {
         drop(self.queries.send((request, reply)).await);
         response.await.unwrap_or_else(|_| Err("the daemon is stopping".to_owned()))
     }
+
+    /// Visits the requests that follow the sequence number `after`, from the latest to the oldest.
+    pub async fn walk_log(&self, after: u64, visit: LogVisitor<'_>) -> Result<LogWalk, String> {
+        // If the request at the cursor is still in memory, no file is read.
+        let recent = self.query(Request::Log(after.saturating_sub(1))).await?.log;
+        self.log.walk(recent, after, visit).await.map_err(|error| format!("failed to read the access log: {error}"))
+    }
+
+    /// Stops the proxy and deletes its log, which another swarm must not read.
+    pub(crate) async fn clear(&self) {
+        self.apply(&RouteTable::default()).await;
+        if let Err(error) = self.log.delete() {
+            tracing::error!(%error, "failed to delete the access log");
+        }
+    }
 }
 
 /// A handle without a proxy behind it.
@@ -98,6 +117,7 @@ impl Default for ProxyHandle {
             progress: watch::channel(Progress::default()).1,
             busy_tasks: watch::channel(SortedSet::new()).1,
             queries: mpsc::channel(1).0,
+            log: AccessLogFiles::default(),
             urgent: Arc::default(),
         }
     }
@@ -127,6 +147,7 @@ impl ProxySupervisor {
             progress: progress.subscribe(),
             busy_tasks: busy_tasks.subscribe(),
             queries: sender,
+            log: processes.log.clone(),
             urgent: Arc::default(),
         };
         (
@@ -196,15 +217,15 @@ impl ProxySupervisor {
     }
 
     async fn apply(&mut self, routes: &Arc<RouteTable>) -> io::Result<Reply> {
-        let Some(ports) = routes.settings().map(|settings| settings.ports()) else {
+        let Some(settings) = routes.settings() else {
             self.channel = None;
             self.sent = Arc::default();
             self.processes.forget_current();
             return self.processes.stop_others().await.map(|()| Reply::default());
         };
         let mut opened = Ok(());
-        if self.channel.is_none() || self.processes.ports() != Some(ports) {
-            match self.processes.open(ports).await {
+        if self.channel.is_none() || !self.processes.is_current(settings) {
+            match self.processes.open(settings).await {
                 Ok(channel) => {
                     // Requests may have waited since before this daemon started.
                     self.urgent.notify_one();

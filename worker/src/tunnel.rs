@@ -106,7 +106,7 @@ impl TunnelSupervisor {
             channel.send_descriptors(&[]).await?;
             return Ok((id, channel));
         }
-        let (id, channel) = self.helper.start(&kind).await?;
+        let (id, channel) = self.helper.start(&kind, None).await?;
         let descriptors = match self.held_by(&earlier, config).await {
             Some(inherited) => inherited,
             None => {

@@ -35,7 +35,7 @@ use crate::load::LoadSampler;
 use crate::log_archive::LogArchive;
 use crate::moves::{Mover, MoverParts, abandon_moves};
 use crate::peer_images::PeerImages;
-use crate::proxy::{Processes, ProxyHandle, ProxySupervisor};
+use crate::proxy::{AccessLogFiles, Processes, ProxyHandle, ProxySupervisor};
 use crate::session::{Announcer, watch_disks};
 use crate::state::StateFiles;
 use crate::tunnel::{TUNNEL_DIRECTORY, TUNNEL_PROGRAM, TunnelSupervisor, remove_tunnels};
@@ -342,7 +342,7 @@ impl Parts {
         }
         self.archive.clear().await;
         self.history.clear().await;
-        self.proxy.apply(&Default::default()).await;
+        self.proxy.clear().await;
         if let Err(error) = remove_tunnels(&self.tunnel, None).await {
             tracing::error!(%error, "failed to stop the tunnel for encrypted networks");
         }
@@ -391,8 +391,9 @@ impl Parts {
         let cluster_volumes = ClusterVolumes::default();
         let (hostname, announcer) = (watch::Sender::new(config.description.hostname.clone()), Announcer::default());
         let archive = LogArchive::new(&config.data_root, config.log_retention);
+        let access_log = AccessLogFiles::new(&config.data_root, config.default_log_driver.clone());
         let (proxy_supervisor, proxy) =
-            ProxySupervisor::new(Processes::new(containers.keeper().clone(), &config.exec_root));
+            ProxySupervisor::new(Processes::new(containers.keeper().clone(), &config.exec_root, access_log));
         let parts = Self {
             images,
             proxy,

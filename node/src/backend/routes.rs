@@ -3,22 +3,24 @@
 use std::time::Duration;
 
 use shoal_api::types::{
-    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RoutePause, RouteRetry,
+    AccessLog, AccessLogRequest, FloatingStatus, NodeLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList,
+    RoutePause, RouteRetry,
 };
 use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
 use shoal_async_trait::async_trait;
 use shoal_collections::SortedSet;
-use shoal_manager::access::may_see_named;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, HostPause, Node, NodeId, Route};
-use shoal_proxy::control::{LogEntry, Request};
+use shoal_proxy::control::Request;
 use shoal_syntax::access::Right;
 use shoal_worker::ProxyHandle;
 
+use super::access_log::{self, Selector};
 use super::remote::NodeQueries;
 use crate::convert;
-use crate::limits::{ACCESS_LOG_ENTRIES_MAX, NODE_STATS_TIMEOUT};
+use crate::limits::{ACCESS_LOG_ENTRIES_MAX, ACCESS_LOG_SEARCH_TIMEOUT, NODE_STATS_TIMEOUT};
 
 /// Reports the HTTP routes, with the traffic and the logs of the nodes' proxies.
 pub(super) struct Routes {
@@ -86,13 +88,13 @@ impl RouteBackend for Routes {
     }
 
     async fn access_logs(&self, request: AccessLogRequest) -> Result<Vec<ProxyNode>, ApiError> {
-        let AccessLogRequest { filter, tail, after } = &request;
+        let AccessLogRequest { filter, tail, after, mut selection } = request;
         let tables = self.tables().await?;
         // The filter goes into a URL without escaping.
         let is_well_formed = filter.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
         // A client that follows the log outlasts a route that is removed and added again.
         let is_following = !after.is_empty();
-        let may_match = filter.is_empty() || is_following || names_a_route(&tables, filter);
+        let may_match = filter.is_empty() || is_following || names_a_route(&tables, &filter);
         if !is_well_formed || !may_match {
             return Err(ApiError::not_found(format!(
                 "no route has the host or service {filter:?}: `shoal route ls` lists them"
@@ -100,24 +102,34 @@ impl RouteBackend for Routes {
         }
         let nodes = serving_nodes(&tables);
         let share = ACCESS_LOG_ENTRIES_MAX / nodes.len().max(1);
-        let range = |node: NodeId| match after.get(&node.to_string()) {
-            Some(cursor) => LogRange { after: *cursor, tail: share },
-            None => LogRange { after: 0, tail: tail.unwrap_or(share).min(share) },
-        };
-        let path = |node| {
-            let LogRange { after, tail } = range(node);
-            format!("/shoal/node/access-log?filter={filter}&after={after}&tail={tail}")
-        };
-        let local = |node| {
-            let LogRange { after, tail } = range(node);
-            self.node_access_log(filter, after, tail)
-        };
         let caller = Caller::current();
+        access_log::restrict(&mut selection, &tables, &caller);
+        let selector = Selector::new(&filter, &selection)?;
+        let tail = |node: NodeId| match tail {
+            Some(tail) if !after.contains_key(&node.to_string()) => tail.min(share),
+            _ => share,
+        };
+        let request = |node: NodeId| {
+            // An older node ignores the selection, so its requests are selected here.
+            let can_select = tables.node(node).is_some_and(|it| it.description.format_version >= FormatVersion::V16);
+            NodeLogRequest {
+                filter: filter.clone(),
+                after: after.get(&node.to_string()).copied().unwrap_or_default(),
+                tail: if can_select { tail(node) } else { share },
+                selection: selection.clone(),
+            }
+        };
+        let path = |node| access_log::node_path(&request(node));
+        let local = |node| self.node_access_log(request(node));
+        let timeout = if is_following { NODE_STATS_TIMEOUT } else { ACCESS_LOG_SEARCH_TIMEOUT };
         let mut logs = Vec::new();
-        for (node, result) in self.nodes.ask(nodes, &path, &local, NODE_STATS_TIMEOUT).await {
+        for (node, result) in self.nodes.ask(nodes, &path, &local, timeout).await {
+            let tail = tail(node.id);
             let mut node = proxy_node(node, result.as_ref().err());
             if let Ok(mut log) = result {
-                log.entries.retain(|entry| may_see_named(&tables, &caller.rights, Right::Logs, &entry.service));
+                log.entries.retain(|entry| selector.matches(entry) && access_log::may_see(entry, &tables, &caller));
+                log.missed += log.entries.drain(..log.entries.len().saturating_sub(tail)).len() as u64;
+                log.selected = true;
                 node.log = Some(log);
             }
             logs.push(node);
@@ -129,16 +141,8 @@ impl RouteBackend for Routes {
         Ok(convert::node_traffic(self.proxy.query(Request::Stats).await.map_err(ApiError::unavailable)?))
     }
 
-    async fn node_access_log(&self, filter: &str, after: u64, tail: usize) -> Result<AccessLog, ApiError> {
-        let mut reply = self.proxy.query(Request::Log(after)).await.map_err(ApiError::unavailable)?;
-        let cursor = reply.log.last().map_or(after, |entry| entry.sequence);
-        reply.log.retain(|entry| is_wanted(entry, filter));
-        let skipped = reply.log.len().saturating_sub(tail);
-        Ok(AccessLog {
-            entries: reply.log.drain(skipped..).map(convert::access_log_entry).collect(),
-            cursor,
-            missed: reply.missed + skipped as u64,
-        })
+    async fn node_access_log(&self, request: NodeLogRequest) -> Result<AccessLog, ApiError> {
+        access_log::search(&self.proxy, request).await
     }
 }
 
@@ -148,16 +152,11 @@ impl Routes {
     }
 }
 
-/// The part of a node's access log that is asked for: the last `tail` entries after the cursor `after`.
-struct LogRange {
-    after: u64,
-    tail: usize,
-}
-
 /// Returns whether `name` is a host that a route serves, or a service that has a route.
 fn names_a_route(tables: &Tables, name: &str) -> bool {
     let is_routed = |host: &str| tables.host_services(host).next().is_some();
     is_routed(name)
+        || is_routed("*")
         || Route::wildcard_of(name).is_some_and(|wildcard| is_routed(&wildcard))
         || tables.routed_services().any(|(service, _)| service.spec.name == name)
 }
@@ -188,13 +187,4 @@ fn proxy_node(node: Node, error: Option<&NodeError>) -> ProxyNode {
         error,
         log: None,
     }
-}
-
-/// Returns whether `filter` is empty, or names the entry's service, its host or the wildcard that covers that host.
-fn is_wanted(entry: &LogEntry, filter: &str) -> bool {
-    let host = entry.url.split('/').nth(2).unwrap_or_default();
-    filter.is_empty()
-        || filter == entry.service
-        || filter == host
-        || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == filter)
 }

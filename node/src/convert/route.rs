@@ -12,7 +12,8 @@ use shoal_proto::model::{
     ServiceRoutes, Side, Timestamp, normalize_path,
 };
 use shoal_proxy::LATENCY_BOUNDS_MS;
-use shoal_proxy::control::{LogEntry, Reply};
+use shoal_proxy::LogEntry;
+use shoal_proxy::control::Reply;
 use shoal_syntax::access::{Right, Rights};
 use shoal_syntax::human::counted;
 
@@ -191,7 +192,7 @@ pub(crate) fn judge_traffic(list: &mut RouteList) {
 }
 
 pub(crate) fn access_log_entry(entry: LogEntry) -> AccessLogEntry {
-    let LogEntry { sequence: _, unix_micros, client, method, url, status, micros, service, task, failed_tasks } = entry;
+    let LogEntry { unix_micros, client, method, url, status, micros, service, task, failed_tasks, .. } = entry;
     AccessLogEntry {
         time: timestamp(Timestamp(unix_micros.cast_signed().saturating_mul(1000))),
         client,

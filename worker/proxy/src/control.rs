@@ -19,6 +19,7 @@ use shoal_proto::model::{LoadReport, RouteDiff, ServiceId, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
+use crate::access_log::LogEntry;
 use crate::limits::{DESCRIPTORS_MAX, LATENCY_BOUNDS_MS, MESSAGE_BYTES_MAX};
 
 const MESSAGE: u8 = 0;
@@ -33,7 +34,7 @@ pub enum Request {
     RouteStats,
     /// Takes the samples for the leader.
     Sample,
-    /// The requests after the one with this sequence number.
+    /// The requests in memory after the one with this sequence number.
     Log(u64),
 }
 
@@ -48,8 +49,6 @@ pub struct Reply {
     pub tasks: Vec<Traffic>,
     pub service_routes: Vec<(ServiceId, Traffic)>,
     pub log: Vec<LogEntry>,
-    /// The requests that left the log before they were read.
-    pub missed: u64,
     pub load: LoadReport,
     /// The proxy asked for a sample during the call.
     #[serde(skip)]
@@ -69,22 +68,6 @@ pub struct Traffic {
     /// The latest requests that were meant for a task, and those of them that got a 5xx response.
     pub recent_requests: u64,
     pub recent_errors: u64,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogEntry {
-    pub sequence: u64,
-    pub unix_micros: u64,
-    pub client: String,
-    pub method: String,
-    /// Without the query, which often holds tokens.
-    pub url: String,
-    pub status: u16,
-    pub micros: u64,
-    pub service: String,
-    pub task: String,
-    /// The tasks of the earlier attempts.
-    pub failed_tasks: Vec<String>,
 }
 
 #[derive(Debug)]

@@ -8,6 +8,7 @@
 //! leader wants to know about.
 #![forbid(unsafe_code)]
 
+mod access_log;
 mod activity;
 mod auth;
 mod body;
@@ -39,6 +40,7 @@ mod task_tls;
 mod tls;
 mod upstream;
 
+pub use access_log::LogEntry;
 pub use limits::{LATENCY_BOUNDS_MS, SHUTDOWN_TIME};
 pub use server::{run, serve};
 

@@ -90,8 +90,11 @@ pub(crate) const LINGER_TIME: Duration = Duration::from_secs(5);
 /// How long a proxy that was replaced serves its open requests and WebSockets.
 pub const SHUTDOWN_TIME: Duration = Duration::from_secs(600);
 
-/// The requests in the access log. A reader is told how many it has missed.
-pub(crate) const LOG_ENTRIES: usize = 10_000;
+/// The latest lines of the access log in memory. At least half of this is kept, which is about 8,000 requests.
+pub(crate) const LOG_BYTES: usize = 2 << 20;
+
+/// The pause between writes of the access log. A busy proxy must not fill half of `LOG_BYTES` in it.
+pub(crate) const LOG_PAUSE: Duration = Duration::from_millis(20);
 
 /// A route or task is judged by this many of its latest requests, unless they are older than `RECENT_TIME`.
 pub(crate) const RECENT_REQUESTS: usize = 10;

@@ -1,6 +1,6 @@
 //! The proxy's threads: one answers the daemon, and the others accept and serve clients.
 
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -47,15 +47,22 @@ pub fn run(socket: &Path, on_idle: fn()) -> io::Result<()> {
     }
     runtime()?.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
-        serve(UnixListener::bind(socket)?, threads, terminate.recv()).await
+        serve(UnixListener::bind(socket)?, threads, io::stdout(), terminate.recv()).await
     })
 }
 
-/// Serves clients on `threads` until `stop`, and then until the open connections have ended.
-pub async fn serve(control: UnixListener, threads: Vec<Handle>, stop: impl Future) -> io::Result<()> {
+/// Serves clients on `threads` until `stop`, and then until the open connections have ended. `log` gets the access log.
+pub async fn serve(
+    control: UnixListener,
+    threads: Vec<Handle>,
+    mut log: impl Write + Send + 'static,
+    stop: impl Future,
+) -> io::Result<()> {
     let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
     let capacity = CONNECTIONS_MAX.min(files / 3 * 2);
     let shared = Arc::new(Shared { table: Default::default(), log: AccessLog::new(), is_stopping: Default::default() });
+    let logged = Arc::clone(&shared);
+    let logging = std::thread::Builder::new().spawn(move || logged.log.lines.copy_to(&mut log))?;
     let acceptor = Acceptor { shared: Arc::clone(&shared), threads, connections: Arc::new(Semaphore::new(capacity)) };
     let mut server = Server { acceptor, accepting: JoinSet::new(), draining: Vec::new() };
     let answer = async {
@@ -87,6 +94,8 @@ pub async fn serve(control: UnixListener, threads: Vec<Handle>, stop: impl Futur
     server.accepting.shutdown().await;
     shared.is_stopping.send_replace(true);
     drop(timeout(SHUTDOWN_TIME, server.acceptor.connections.acquire_many(capacity as u32)).await);
+    shared.log.lines.close();
+    drop(logging.join());
     Ok(())
 }
 
@@ -124,7 +133,7 @@ impl Server {
                 Request::Sample => Reply { load: shared.table.load().sample(), ..Reply::default() },
                 Request::Stats => shared.table.load().stats(),
                 Request::RouteStats => shared.table.load().route_stats(),
-                Request::Log(after) => shared.log.read(after),
+                Request::Log(after) => Reply { log: shared.log.lines.read(after), ..Reply::default() },
             };
             self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);
             let is_draining = self.draining.iter().any(|(_, since)| since.elapsed() < DRAIN_TIME);

@@ -1,16 +1,17 @@
-//! Counts requests, and keeps the latest ones as the access log.
+//! Counts requests, and passes them to the access log.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use hyper::{Method, StatusCode};
 
-use crate::control::{LogEntry, Reply, Traffic};
-use crate::limits::{LATENCY_BOUNDS_MS, LOG_ENTRIES, RECENT_REQUESTS, RECENT_TIME};
+use crate::access_log::Lines;
+use crate::control::Traffic;
+use crate::limits::{LATENCY_BOUNDS_MS, RECENT_REQUESTS, RECENT_TIME};
 use crate::lock;
 
 /// The status that nginx logs if a client leaves before the response.
@@ -18,8 +19,8 @@ pub(crate) const CLIENT_LEFT: u16 = 499;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    service: String,
-    name: String,
+    pub(crate) service: String,
+    pub(crate) name: String,
     responses: [AtomicU64; 5],
     latencies: [AtomicU64; LATENCY_BOUNDS_MS.len() + 1],
     total_micros: AtomicU64,
@@ -68,7 +69,7 @@ impl Counters {
     }
 }
 
-/// A request, in a form that is cheap to store.
+/// What is counted and logged of a request.
 #[derive(Debug)]
 pub(crate) struct Record {
     pub(crate) start: Instant,
@@ -83,20 +84,12 @@ pub(crate) struct Record {
 
 #[derive(Debug)]
 pub(crate) struct AccessLog {
-    /// Sequence numbers begin at the time of the start, so that they go on rising when the proxy is replaced.
-    first: u64,
-    recent: Mutex<Recent>,
-}
-
-#[derive(Debug, Default)]
-struct Recent {
-    dropped: u64,
-    entries: VecDeque<(Record, StatusCode, Duration)>,
+    pub(crate) lines: Lines,
 }
 
 impl AccessLog {
     pub(crate) fn new() -> Self {
-        Self { first: unix_micros(), recent: Mutex::default() }
+        Self { lines: Lines::new() }
     }
 
     pub(crate) fn add(&self, record: Record, status: StatusCode) {
@@ -108,44 +101,10 @@ impl AccessLog {
                 counters.add_recent(record.start + time, status.is_server_error());
             }
         }
-        let mut recent = lock(&self.recent);
-        if recent.entries.len() == LOG_ENTRIES {
-            recent.entries.pop_front();
-            recent.dropped += 1;
-        }
-        recent.entries.push_back((record, status, time));
-    }
-
-    pub(crate) fn read(&self, after: u64) -> Reply {
-        let recent = lock(&self.recent);
-        let oldest = self.first + recent.dropped;
-        let now = unix_micros();
-        let instant = Instant::now();
-        let unread = (oldest..).zip(&recent.entries).skip_while(|(sequence, _)| *sequence <= after);
-        let log = unread.map(|(sequence, (record, status, time))| LogEntry {
-            sequence,
-            unix_micros: now.saturating_sub(micros(instant - record.start)),
-            client: record.client.to_string(),
-            method: record.method.to_string(),
-            url: record.url.clone(),
-            status: status.as_u16(),
-            micros: micros(*time),
-            service: record.route.as_ref().map(|route| route.service.clone()).unwrap_or_default(),
-            task: record.task.as_ref().map(|task| task.name.clone()).unwrap_or_default(),
-            failed_tasks: record.failed.iter().map(|task| task.name.clone()).collect(),
-        });
-        Reply {
-            log: log.collect(),
-            missed: oldest.saturating_sub(after.saturating_add(1).max(self.first)),
-            ..Reply::default()
-        }
+        self.lines.add(&record, status.as_u16(), time);
     }
 }
 
-fn micros(time: Duration) -> u64 {
+pub(crate) fn micros(time: Duration) -> u64 {
     time.as_secs() * 1_000_000 + u64::from(time.subsec_micros())
-}
-
-fn unix_micros() -> u64 {
-    micros(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }

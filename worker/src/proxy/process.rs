@@ -10,13 +10,14 @@ use std::path::Path;
 use rustix::net::{Shutdown, shutdown, sockopt};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::describe_holder;
-use shoal_proto::model::PortProtocol;
+use shoal_proto::model::{PortProtocol, ProxySettings};
 use shoal_proxy::control::Channel;
 use shoal_proxy::{PROGRAM, SHUTDOWN_TIME};
 use shoal_runtime::client::Keeper;
-use shoal_runtime::spec::ContainerId;
+use shoal_runtime::spec::{ContainerId, LogSpec};
 use tokio::net::TcpSocket;
 
+use super::AccessLogFiles;
 use crate::helper_container::Helper;
 
 /// Below the exec root.
@@ -25,16 +26,25 @@ pub const PROXY_DIRECTORY: &str = "proxy";
 #[derive(Debug)]
 pub(crate) struct Processes {
     helper: Helper,
+    pub(super) log: AccessLogFiles,
     listeners: SortedMap<u16, OwnedFd>,
-    current: Option<(ContainerId, [u16; 2])>,
+    current: Option<Current>,
     /// The containers that must not be used again, and those of them that were told to stop.
     retired: SortedMap<ContainerId, bool>,
     has_others: bool,
 }
 
+#[derive(Debug)]
+struct Current {
+    id: ContainerId,
+    ports: [u16; 2],
+    log: LogSpec,
+}
+
 impl Processes {
-    pub(crate) fn new(keeper: Keeper, exec_root: &Path) -> Self {
+    pub(crate) fn new(keeper: Keeper, exec_root: &Path, log: AccessLogFiles) -> Self {
         Self {
+            log,
             helper: Helper::new(keeper, exec_root, PROXY_DIRECTORY, PROGRAM),
             has_others: exec_root.join(PROXY_DIRECTORY).exists(),
             listeners: SortedMap::new(),
@@ -43,8 +53,10 @@ impl Processes {
         }
     }
 
-    pub(super) fn ports(&self) -> Option<[u16; 2]> {
-        self.current.as_ref().map(|(_, ports)| *ports)
+    /// Returns whether the current proxy was started with these ports and log limits.
+    pub(super) fn is_current(&self, settings: &ProxySettings) -> bool {
+        let log = self.log.spec(settings.log_driver.as_ref());
+        self.current.as_ref().is_some_and(|current| current.ports == settings.ports() && current.log == log)
     }
 
     /// Returns whether there may be containers besides the current one.
@@ -53,14 +65,16 @@ impl Processes {
     }
 
     pub(super) fn forget_current(&mut self) {
-        if let Some((id, _)) = self.current.take() {
+        if let Some(Current { id, .. }) = self.current.take() {
             self.retired.insert(id, false);
             self.has_others = true;
         }
     }
 
-    /// Connects to a proxy of this program for these ports, and starts one if there is none.
-    pub(super) async fn open(&mut self, ports: [u16; 2]) -> io::Result<Channel> {
+    /// Connects to a proxy of this program for these settings, and starts one if there is none.
+    pub(super) async fn open(&mut self, settings: &ProxySettings) -> io::Result<Channel> {
+        let ports = settings.ports();
+        let log = self.log.spec(settings.log_driver.as_ref());
         self.has_others = true;
         let mut running = self.running().await?;
         let missing = ports.into_iter().filter(|port| !self.listeners.contains_key(port));
@@ -70,18 +84,25 @@ impl Processes {
             self.stop_others().await?;
         }
         self.listeners.extend(bound?);
-        let kind = self.helper.kind(&format!("{}-{}", ports[0], ports[1]))?;
+        let bytes = log.max_size.unwrap_or_default();
+        let kind = self.helper.kind(&format!("{}-{}-{bytes:x}-{}", ports[0], ports[1], log.max_files))?;
         running.retain(|id| !self.retired.contains_key(id));
         let (id, channel) = match self.helper.adopt(&running, &kind).await {
             Some(found) => found,
-            None => self.helper.start(&kind).await?,
+            None => {
+                let created = self.log.create();
+                if let Err(error) = &created {
+                    tracing::error!(%error, "failed to create the access log; the proxy starts without it");
+                }
+                self.helper.start(&kind, created.is_ok().then(|| log.clone())).await?
+            }
         };
         for port in ports {
             let listener = self.listeners[&port].try_clone()?;
             self.helper.on_keeper(&id, move |keeper, id| keeper.hold(id, &port.to_string(), listener.as_fd())).await?;
         }
         channel.send_descriptors(&ports.map(|port| self.listeners[&port].as_fd())).await?;
-        self.current = Some((id, ports));
+        self.current = Some(Current { id, ports, log });
         Ok(channel)
     }
 
@@ -91,7 +112,7 @@ impl Processes {
             return Ok(());
         }
         let mut others = self.running().await?;
-        others.retain(|id| self.current.as_ref().is_none_or(|(current, _)| current != id));
+        others.retain(|id| self.current.as_ref().is_none_or(|current| current.id != *id));
         self.retired.retain(|id, _| others.contains(id));
         for id in &others {
             if self.retired.get(id) != Some(&true) {
@@ -99,7 +120,7 @@ impl Processes {
                 self.retired.insert(id.clone(), true);
             }
         }
-        let ports = self.ports().unwrap_or_default();
+        let ports = self.current.as_ref().map(|current| current.ports).unwrap_or_default();
         // Closing would not do, because the keeper has a copy.
         for (_, listener) in self.listeners.extract(|port, _| !ports.contains(port)) {
             shutdown(listener, Shutdown::Both)?;

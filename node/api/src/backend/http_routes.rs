@@ -4,7 +4,8 @@ use shoal_async_trait::async_trait;
 
 use crate::ApiError;
 use crate::types::{
-    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RoutePause, RouteRetry,
+    AccessLog, AccessLogRequest, FloatingStatus, NodeLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList,
+    RoutePause, RouteRetry,
 };
 
 /// Reports the routes, and the traffic and the logs of the nodes' proxies.
@@ -29,5 +30,5 @@ pub trait RouteBackend: Send + Sync {
     /// Fails with the reason why this node does not serve.
     async fn node_traffic(&self) -> Result<NodeTraffic, ApiError>;
 
-    async fn node_access_log(&self, filter: &str, after: u64, tail: usize) -> Result<AccessLog, ApiError>;
+    async fn node_access_log(&self, request: NodeLogRequest) -> Result<AccessLog, ApiError>;
 }

@@ -3,7 +3,8 @@
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::types::{AccessLogRequest, ServiceUpdateResponse};
+use crate::ApiError;
+use crate::types::{AccessLogRequest, AccessLogSelection, NodeLogRequest, ServiceUpdateResponse};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     response::json(
@@ -48,5 +49,11 @@ pub(super) async fn node_traffic(app: &App, _: &Call) -> HandlerResult {
 pub(super) async fn node_log(app: &App, call: &Call) -> HandlerResult {
     let after = call.params.number("after")?.unwrap_or(0);
     let tail = call.params.number("tail")?.unwrap_or(usize::MAX);
-    response::json(&app.backend.http_routes.node_access_log(call.params.text("filter"), after, tail).await?)
+    let selection = match call.params.text("selection") {
+        "" => AccessLogSelection::default(),
+        text => serde_json::from_str(text)
+            .map_err(|error| ApiError::invalid_parameter(format!("invalid selection {text:?}: {error}")))?,
+    };
+    let request = NodeLogRequest { filter: call.params.text("filter").to_owned(), after, tail, selection };
+    response::json(&app.backend.http_routes.node_access_log(request).await?)
 }

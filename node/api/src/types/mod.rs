@@ -117,8 +117,8 @@ pub use resources::{
     DiscreteGenericResource, GenericResource, Limit, NamedGenericResource, ResourceRequirements, Resources,
 };
 pub use route::{
-    AccessLog, AccessLogEntry, AccessLogRequest, NodeTraffic, ProxyNode, Route, RouteCa, RouteCertificate, RouteList,
-    RoutePause, RouteRetry, RouteTask, RouteTraffic,
+    AccessLog, AccessLogEntry, AccessLogRequest, AccessLogSelection, NodeLogRequest, NodeTraffic, ProxyNode, Route,
+    RouteCa, RouteCertificate, RouteList, RoutePause, RouteRetry, RouteTask, RouteTraffic,
 };
 pub use secret::{Config, ConfigSpec, Secret, SecretSpec};
 pub use service::{

@@ -1,7 +1,7 @@
 //! HTTP routes, their certificates, their traffic and their access log.
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 
 use super::Timestamp;
 
@@ -122,6 +122,31 @@ pub struct AccessLogRequest {
     pub tail: Option<usize>,
     /// The cursors of earlier responses, by node ID.
     pub after: SortedMap<String, u64>,
+    pub selection: AccessLogSelection,
+}
+
+/// The conditions that a request must meet. An empty one selects all.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+pub struct AccessLogSelection {
+    pub since: Option<Timestamp>,
+    pub until: Option<Timestamp>,
+    /// Codes such as `404`, or classes such as `5xx`.
+    pub status: SortedSet<String>,
+    /// The beginning of the path.
+    pub path: String,
+    /// An address or a subnet.
+    pub client: String,
+    pub services: Option<SortedSet<String>>,
+}
+
+/// Asks one node for the last `tail` selected requests after the cursor `after`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeLogRequest {
+    pub filter: String,
+    pub after: u64,
+    pub tail: usize,
+    pub selection: AccessLogSelection,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -129,8 +154,10 @@ pub struct AccessLogRequest {
 pub struct AccessLog {
     pub entries: Vec<AccessLogEntry>,
     pub cursor: u64,
-    /// The requests after the given cursor that are not returned.
+    /// At least this many requests after the given cursor are not returned: lost, no longer kept, or beyond the tail.
     pub missed: u64,
+    /// Confirms that the selection was applied. Older releases ignore it.
+    pub selected: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

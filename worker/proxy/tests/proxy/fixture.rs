@@ -46,7 +46,12 @@ impl Proxy {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("control");
         let (stop, stopped) = oneshot::channel();
-        tokio::spawn(shoal_proxy::serve(UnixListener::bind(&socket).unwrap(), vec![Handle::current()], stopped));
+        tokio::spawn(shoal_proxy::serve(
+            UnixListener::bind(&socket).unwrap(),
+            vec![Handle::current()],
+            std::io::sink(),
+            stopped,
+        ));
         let channel = Channel(UnixStream::connect(socket).await.unwrap());
         let http = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let https = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,7 +1,8 @@
 //! A swarm without HTTP routes.
 
 use shoal_api::types::{
-    AccessLog, AccessLogRequest, FloatingStatus, NodeTraffic, ProxyNode, RouteCa, RouteList, RoutePause, RouteRetry,
+    AccessLog, AccessLogRequest, FloatingStatus, NodeLogRequest, NodeTraffic, ProxyNode, RouteCa, RouteList,
+    RoutePause, RouteRetry,
 };
 use shoal_api::{ApiError, RouteBackend};
 use shoal_async_trait::async_trait;
@@ -38,7 +39,7 @@ impl RouteBackend for Fake {
         Ok(NodeTraffic::new())
     }
 
-    async fn node_access_log(&self, _: &str, _: u64, _: usize) -> Result<AccessLog, ApiError> {
+    async fn node_access_log(&self, _: NodeLogRequest) -> Result<AccessLog, ApiError> {
         Ok(AccessLog::default())
     }
 }

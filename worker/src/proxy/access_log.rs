@@ -1,0 +1,151 @@
+//! The files of the proxy's access log, and the walk through its requests from the latest to the oldest.
+//!
+//! The latest requests come from the proxy's memory, so they are there at once, and also while the disk is full. A proxy
+//! that is being replaced writes to the same files as its successor.
+
+use std::fs::{DirBuilder, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use shoal_collections::SortedMap;
+use shoal_engine::{LogRecord, OutputStream, read_log_backwards};
+use shoal_proto::model::{LogConfig, LogDriver};
+use shoal_proxy::LogEntry;
+use shoal_runtime::spec::LogSpec;
+
+use crate::limits::{ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES};
+
+const FILE: &str = "access.log";
+
+/// Takes a request, and the number of requests right after it that were lost. Returns whether it wants more.
+pub type LogVisitor<'a> = &'a mut (dyn FnMut(LogEntry, u64) -> bool + Send);
+
+/// The outcome of a walk.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LogWalk {
+    /// The sequence number after which the next walk finds new requests.
+    pub cursor: u64,
+    /// The requests before the oldest that was visited which are no longer kept.
+    pub dropped: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AccessLogFiles {
+    directory: PathBuf,
+    node_driver: Option<LogDriver>,
+}
+
+impl AccessLogFiles {
+    pub(crate) fn new(data_root: &Path, node_driver: Option<LogDriver>) -> Self {
+        Self { directory: data_root.join("route-logs"), node_driver }
+    }
+
+    /// The limits are those of a task's log, except that there always are some.
+    pub(super) fn spec(&self, swarm_driver: Option<&LogDriver>) -> LogSpec {
+        let mut configs = swarm_driver.into_iter().chain(&self.node_driver).flat_map(LogConfig::parse).flatten();
+        let limits = configs.find_map(|config| Some((config.file_bytes?, config.files)));
+        let (bytes, max_files) = limits.unwrap_or((ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES));
+        LogSpec { path: self.directory.join(FILE), max_size: Some(bytes), max_files, attributes: SortedMap::new() }
+    }
+
+    pub(super) fn create(&self) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        OpenOptions::new().append(true).create(true).mode(0o640).open(self.directory.join(FILE)).map(drop)
+    }
+
+    pub(super) fn delete(&self) -> io::Result<()> {
+        shoal_fs::remove_tree(&self.directory)
+    }
+
+    /// Visits the requests that follow the sequence number `after`: those in `recent`, and then the older ones on disk.
+    pub(super) async fn walk(&self, recent: Vec<LogEntry>, after: u64, visit: LogVisitor<'_>) -> io::Result<LogWalk> {
+        let mut cursor = None;
+        // The lowest sequence number of each proxy so far.
+        let mut oldest = SortedMap::new();
+        let mut wants_more = true;
+        let mut step = |entry: LogEntry| {
+            let sequence = entry.sequence;
+            if sequence <= after {
+                return false;
+            }
+            cursor.get_or_insert(sequence);
+            let next = oldest.entry(entry.proxy).or_insert(sequence.saturating_add(1));
+            if sequence < *next {
+                wants_more = visit(entry, *next - sequence - 1);
+                *next = sequence;
+            }
+            wants_more
+        };
+        if recent.into_iter().rev().all(&mut step) {
+            read_log_backwards(&self.directory.join(FILE), &mut |record| request(&record).is_none_or(&mut step))
+                .await?;
+        }
+        let before = |(proxy, sequence): (&u64, &u64)| (sequence - 1).saturating_sub(after.max(*proxy));
+        let dropped = if wants_more { oldest.iter().map(before).sum() } else { 0 };
+        Ok(LogWalk { cursor: cursor.unwrap_or(after), dropped })
+    }
+}
+
+fn request(record: &LogRecord) -> Option<LogEntry> {
+    match record.stream {
+        OutputStream::Stdout => LogEntry::parse(str::from_utf8(&record.line).ok()?),
+        OutputStream::Stderr => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(sequence: u64) -> String {
+        format!("{} {} 1 192.0.2.7 200 1 web web.1 GET http://shop.test/\n", sequence / 100 * 100, sequence % 100)
+    }
+
+    fn stored(sequences: &[u64]) -> String {
+        let entry = |sequence: &u64| {
+            format!("{{\"log\":{:?},\"stream\":\"stdout\",\"time\":\"1970-01-01T00:00:00Z\"}}\n", line(*sequence))
+        };
+        sequences.iter().map(entry).collect()
+    }
+
+    #[tokio::test]
+    async fn a_walk_visits_each_request_of_each_proxy_once_and_counts_the_missing() {
+        let root = tempfile::tempdir().unwrap();
+        let files = AccessLogFiles::new(root.path(), None);
+        files.create().unwrap();
+        std::fs::write(files.directory.join("access.log.1"), stored(&[103, 104, 201]) + "{\"log\":\"torn").unwrap();
+        std::fs::write(files.directory.join("access.log"), stored(&[105, 202, 206, 208])).unwrap();
+        let walk = async |after, tail| {
+            let recent = [206, 207].map(|sequence| LogEntry::parse(&line(sequence)).unwrap());
+            let mut seen = Vec::new();
+            let mut visit = |entry: LogEntry, lost| {
+                seen.push((entry.sequence, lost));
+                seen.len() < tail
+            };
+            let LogWalk { cursor, dropped } = files.walk(recent.into(), after, &mut visit).await.unwrap();
+            (seen, cursor, dropped)
+        };
+        let all = [(207, 0), (206, 0), (202, 3), (105, 0), (201, 0), (104, 0), (103, 0)];
+        assert_eq!(walk(0, 99).await, (all.into(), 207, 2));
+        assert_eq!(walk(0, 3).await, (all[..3].into(), 207, 0));
+        assert_eq!(walk(103, 99).await, (all[..6].into(), 207, 0));
+        assert_eq!(walk(203, 99).await, (all[..2].into(), 207, 2));
+        assert_eq!(walk(207, 99).await, (Vec::new(), 207, 0));
+        files.delete().unwrap();
+        assert_eq!(walk(0, 99).await, (all[..2].into(), 207, 5));
+    }
+
+    #[test]
+    fn the_limits_are_the_swarms_or_else_the_nodes_and_never_absent() {
+        let limited =
+            |size: &str| LogDriver { name: String::new(), options: [("max-size".into(), size.into())].into() };
+        let limits = |swarm: Option<LogDriver>, node| {
+            let spec = AccessLogFiles::new(Path::new("/"), node).spec(swarm.as_ref());
+            (spec.max_size.unwrap(), spec.max_files)
+        };
+        assert_eq!(limits(Some(limited("100")), Some(limited("200"))), (100, 1));
+        assert_eq!(limits(Some(LogDriver::default()), Some(limited("200"))), (200, 1));
+        assert_eq!(limits(None, Some(LogDriver::default())), (ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES));
+    }
+}
