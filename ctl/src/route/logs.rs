@@ -1,12 +1,14 @@
 //! `shoal route logs`: merges the nodes' access logs.
 
 use clap::Args;
-use shoal_api::types::{AccessLogEntry, AccessLogRequest, ProxyNode};
+use shoal_api::types::{AccessLogEntry, AccessLogRequest, AccessLogSelection, ProxyNode, Timestamp};
 use shoal_collections::{IndirectSort, SortedMap};
+use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::Error;
+use crate::error::{Error, FlagError};
 use crate::escape;
+use crate::flags::timestamp::unix_timestamp;
 use crate::limits::ACCESS_LOG_INTERVAL;
 use crate::output::console::{note, print_formatted};
 use crate::output::{Listing, Row, Style};
@@ -19,15 +21,30 @@ const FIELDS: [&str; 10] =
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
+    /// Show only the requests from this address or subnet
+    #[arg(long, value_name = "ADDRESS")]
+    client: Option<String>,
     /// Follow log output
     #[arg(short, long)]
     follow: bool,
     /// Format output: 'json' or a Go template
     #[arg(long, value_name = "string", default_value = LINE, hide_default_value = true)]
     format: String,
-    /// Number of requests to show from the end of the log (default: all that the nodes have kept)
+    /// Show only the requests whose path begins with this
+    #[arg(long, value_name = "PREFIX")]
+    path: Option<String>,
+    /// Show requests since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)
+    #[arg(long, value_name = "string")]
+    since: Option<String>,
+    /// Show only the requests with these statuses (e.g. "404,5xx")
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    status: Vec<String>,
+    /// Number of requests to show from the end of the log (default: up to 10,000 of each node)
     #[arg(short = 'n', long, value_name = "uint")]
     tail: Option<usize>,
+    /// Show requests before a timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)
+    #[arg(long, value_name = "string", conflicts_with = "follow")]
+    until: Option<String>,
     /// Show only the requests for this host or service
     #[arg(value_name = "HOST|SERVICE")]
     filter: Option<String>,
@@ -35,8 +52,20 @@ pub(crate) struct LogsArgs {
 
 pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     let style = Style::new(Some(&args.format), false);
-    let mut request =
-        AccessLogRequest { filter: args.filter.unwrap_or_default(), tail: args.tail, after: SortedMap::new() };
+    let selection = AccessLogSelection {
+        since: args.since.map(|text| time("since", text)).transpose()?,
+        until: args.until.map(|text| time("until", text)).transpose()?,
+        status: args.status.into_iter().collect(),
+        path: args.path.unwrap_or_default(),
+        client: args.client.unwrap_or_default(),
+        services: None,
+    };
+    let mut request = AccessLogRequest {
+        filter: args.filter.unwrap_or_default(),
+        tail: args.tail,
+        after: SortedMap::new(),
+        selection,
+    };
     let mut tail = args.tail;
     let mut errors = SortedMap::new();
     loop {
@@ -46,10 +75,17 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
         for ProxyNode { node_id, hostname, error, log, .. } in &nodes {
             let last_error = errors.insert(node_id.clone(), error.clone());
             if let Some(log) = log {
+                if !log.selected && request.selection != AccessLogSelection::default() {
+                    return Err(Error::usage(
+                        "this manager cannot filter requests by time, status, path or client",
+                        "upgrade it to a release with format version 16 or later",
+                    ));
+                }
                 let is_continued = request.after.insert(node_id.clone(), log.cursor).is_some();
                 if log.missed > 0 && (is_continued || args.tail.is_none_or(|tail| log.entries.len() < tail)) {
                     note(&escape::line(&format!(
-                        "WARNING: {} earlier requests on {hostname} are not available",
+                        "WARNING: at least {} requests on {hostname} are left out: they were lost, are no longer \
+                         kept, or need an earlier --until",
                         log.missed
                     )));
                 }
@@ -67,6 +103,14 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
         }
         tokio::time::sleep(ACCESS_LOG_INTERVAL).await;
     }
+}
+
+fn time(flag: &'static str, text: String) -> Result<Timestamp, FlagError> {
+    let seconds = unix_timestamp(flag, &text, OffsetDateTime::now_utc())?.parse().ok();
+    // The log's times are whole microseconds.
+    let micros = seconds.map(|seconds: f64| (seconds * 1e6).round() as i64);
+    let time = micros.and_then(|micros| Timestamp::from_unix_nanos(i128::from(micros) * 1000));
+    time.ok_or(FlagError::Time { flag, value: text })
 }
 
 fn listing(rows: Vec<Row>) -> Listing {

@@ -22,6 +22,7 @@ mod output;
 mod port_forward;
 mod recorded;
 mod route_import;
+mod route_logs;
 mod routes;
 mod sandbox;
 mod ssh;

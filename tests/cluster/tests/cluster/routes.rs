@@ -92,6 +92,7 @@ fn no_request_fails_through_updates_restarts_and_an_upgrade() {
     // The socket stays open, so the request waits for the next proxy.
     run_ok("kill", &["-KILL", &swarm.hosts[1].proxies()[0]]);
     assert_has(curl(&swarm, 1, "http://test").ok(), &["v1"]);
+    assert_has(&swarm.cli_ok("route logs --status 2xx --path / --since 1h more"), &["host2", "GET http://more/ 200"]);
     swarm.cli(1, &["swarm", "leave"]).ok();
     wait_until_eq("the proxies", TIMEOUT, &0, || swarm.hosts[1].proxies().len());
 }
