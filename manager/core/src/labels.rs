@@ -3,6 +3,7 @@
 pub(crate) mod backups;
 pub(crate) mod floating;
 pub(crate) mod network_options;
+pub(crate) mod variables;
 
 /// The prefix of the swarm's labels that turn ACME on.
 pub(crate) const ACME_PREFIX: &str = "shoal.acme.";

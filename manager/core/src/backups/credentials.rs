@@ -8,7 +8,7 @@ use shoal_collections::SortedMap;
 use shoal_proto::model::{Labels, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Sensitive};
 use shoal_syntax::label::BACKUP_SECRET;
 
-use crate::limits::BACKUP_SECRET_BYTES;
+use crate::labels::variables;
 use crate::store::Tables;
 
 /// None of these makes restic run a command or read a file of the host.
@@ -46,39 +46,7 @@ pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result
 }
 
 fn parse(data: &[u8], location: &str) -> Result<SortedMap<String, Sensitive>, String> {
-    if data.len() > BACKUP_SECRET_BYTES {
-        return Err("it can have at most 16 KiB".to_owned());
-    }
-    let text = shoal_syntax::text::decode(data).map_err(|error| error.to_string())?;
-    let mut variables = SortedMap::new();
-    for (line, number) in text.lines().map(str::trim).zip(1..) {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').unwrap_or_default();
-        let name = name.trim();
-        let is_valid_name =
-            !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
-        if !is_valid_name || line.contains('\r') {
-            return Err(format!("line {number} is not NAME=VALUE, such as RESTIC_PASSWORD=..."));
-        }
-        if !ALLOWED.split(' ').any(|allowed| allowed == name) {
-            return Err(format!(
-                "{name} on line {number} is not allowed: keep only RESTIC_PASSWORD and the storage's credentials"
-            ));
-        }
-        let value = value.trim();
-        let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-        // The user must know exactly which password protects the backups.
-        if unquoted.is_none() && (value.contains(" #") || value.starts_with(['"', '\''])) {
-            return Err(format!(
-                "the value on line {number} is ambiguous: quote all of it, and put comments on their own lines"
-            ));
-        }
-        if variables.insert(name.to_owned(), Sensitive(unquoted.unwrap_or(value).to_owned())).is_some() {
-            return Err(format!("it sets {name} twice: remove one line"));
-        }
-    }
+    let variables = variables::parse(data, ALLOWED, "keep only RESTIC_PASSWORD and the storage's credentials")?;
     for (_, names) in REQUIRED.iter().filter(|(prefix, _)| location.starts_with(prefix)) {
         if !names.iter().any(|name| variables.get(*name).is_some_and(|value| !value.0.is_empty())) {
             return Err(format!("it must set {}", names.join(" or ")));

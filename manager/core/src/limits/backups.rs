@@ -35,5 +35,5 @@ pub(crate) const BACKUP_RETRY_MAX: Duration = Duration::from_hours(1);
 /// The longest such delay for other work, unless the standby's interval is longer.
 pub(crate) const PROTECTION_RETRY_MAX: Duration = Duration::from_mins(1);
 
-/// The secret of a repository, which is part of each of its jobs.
-pub(crate) const BACKUP_SECRET_BYTES: usize = 16 << 10;
+/// The secret of a DNS provider or of a repository. The latter is part of each of its jobs.
+pub(crate) const CREDENTIALS_BYTES: usize = 16 << 10;
