@@ -8,6 +8,7 @@ mod certificates;
 mod cluster;
 mod control_characters;
 mod dependencies;
+mod dns;
 mod floating;
 mod image_watch;
 mod mounts;

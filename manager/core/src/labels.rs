@@ -1,6 +1,7 @@
 //! The labels and driver options that several layers read. Nothing here knows the store.
 
 pub(crate) mod backups;
+pub(crate) mod dns;
 pub(crate) mod floating;
 pub(crate) mod network_options;
 pub(crate) mod variables;

@@ -2,6 +2,7 @@
 //! when to obtain and renew those.
 
 pub mod certificates;
+mod dns;
 mod leaf;
 mod references;
 mod status;
@@ -16,9 +17,13 @@ use shoal_proto::model::{
 use shoal_syntax::label::{ACME_CA, ACME_DIRECTORY, ACME_EMAIL, VERSION_OF};
 
 use crate::constraint::satisfies_all;
+use crate::labels::dns::is_in_domain;
 use crate::names::{display_name, name_list};
 use crate::store::Tables;
 
+pub use crate::labels::dns::{HttpApi, Provider, ProviderApi, UpdateServer};
+pub(crate) use dns::{Credential, no_provider, served_certificate, swarm_secret};
+pub use dns::{ExternalAccount, external_account, has_provider, provider};
 pub use leaf::Leaf;
 pub use references::sign_in_service;
 pub(crate) use references::{Content, default_error_page, named_contents, named_object, named_service};
@@ -94,15 +99,17 @@ pub fn certificate_source<'a>(tables: &'a Tables, host: &str) -> Option<Certific
         }
         has_tls |= is_tls;
     }
-    if !has_tls {
-        return None;
-    }
+    has_tls.then(|| issuing_source(tables, host))
+}
+
+/// Returns the CA for a host that has no certificate from the user.
+pub(crate) fn issuing_source<'a>(tables: &'a Tables, host: &str) -> CertificateSource<'a> {
     let acme = AcmeSettings::of(tables);
-    let is_in = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_in = |domain: &str| is_in_domain(host, domain);
     let is_private = PRIVATE_DOMAINS.into_iter().any(is_in);
     // These are the names with which a CA of one's own is tried out.
     let is_trial = (is_in("test") || is_in("example")) && acme.is_some_and(|acme| acme.directory != LETS_ENCRYPT);
-    Some(if is_private && !is_trial { CertificateSource::SwarmCa } else { CertificateSource::Acme(acme) })
+    if is_private && !is_trial { CertificateSource::SwarmCa } else { CertificateSource::Acme(acme) }
 }
 
 /// Returns the version of a secret whose certificate is for the host. That is an earlier one while a release changes both

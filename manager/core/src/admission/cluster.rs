@@ -4,15 +4,17 @@ use shoal_proto::model::{
     ClusterSpec, ControlError, ControlErrorKind, LogConfig, NODE_GRACE_PERIOD, ProxySettings, UserPort,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
-use shoal_syntax::label::{self, ALERT_DELAY, ENCRYPT_NETWORKS};
+use shoal_syntax::label::{self, ACME_EAB, ALERT_DELAY, ENCRYPT_NETWORKS};
 
 use super::Problems;
 use super::backups::check_swarm_backups;
 use super::control_characters::check_default_log_tag;
+use super::dns::check_dns_settings;
 use super::floating::check_new_addresses;
 use super::routes::check_proxy_settings;
 use super::stored_labels::are_same;
 use crate::labels::ACME_PREFIX;
+use crate::labels::dns::DNS_PREFIX;
 use crate::labels::floating::{FLOATING_PREFIX, FloatingSettings};
 use crate::limits::{CERTIFICATE_LIFETIME_MAX, CERTIFICATE_LIFETIME_MIN, HEARTBEAT_MIN};
 use crate::store::Tables;
@@ -36,6 +38,9 @@ pub(crate) fn check_cluster_update(
     check_new_addresses(tables, &stored.labels, &spec.labels)?;
     if [ProxySettings::PREFIX, ACME_PREFIX].iter().any(is_changed) {
         check_proxy_settings(tables, &spec.labels)?;
+    }
+    if [DNS_PREFIX, ACME_EAB].iter().any(is_changed) {
+        check_dns_settings(tables, &spec.labels)?;
     }
     if ["shoal.backup.", "shoal.snapshot.", "shoal.standby"].iter().any(is_changed) {
         check_swarm_backups(tables, &spec.labels)?;

@@ -11,6 +11,7 @@ use shoal_syntax::label::VERSION_OF;
 use super::Problems;
 use super::backups::backup_users;
 use super::certificates::is_served;
+use super::dns::swarm_use;
 use super::route_objects::{check_new_content, is_awaited_by_routes, route_users};
 use crate::backups::credentials;
 use crate::limits::{
@@ -70,6 +71,10 @@ pub(crate) fn check_secret_or_config_change(
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
     let has_other_data = !spec.data.is_empty() && spec.data != stored.data;
+    if let Some(credential) = swarm_use(tables, object) {
+        let data = if has_other_data { &spec.data } else { &stored.data };
+        problems.0.extend(credential.check(&SecretOrConfigSpec { data: data.clone(), ..spec.clone() }).err());
+    }
     if has_other_data || spec.template != stored.template || spec.driver != stored.driver {
         check_new_content(tables, object, spec, &mut problems);
         if let Some(problem) = backup_users(tables, object).find_map(|(_, to)| credentials::environment(spec, to).err())
@@ -118,6 +123,10 @@ pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrC
     }
     if is_awaited_by_routes(tables, object) {
         return reject(format!("{kind} '{name}' is in use by the routes of an update in progress: wait for it to end"));
+    }
+    if swarm_use(tables, object).is_some() {
+        let fix = "first run `shoal swarm update` with --dns-provider-rm DOMAIN or --acme-eab ''";
+        return reject(format!("secret '{name}' is in use by the swarm: {fix}"));
     }
     if let Some((user, _)) = backup_users(tables, object).next() {
         return reject(format!("secret '{name}' is in use by the backups of {user}: turn them off first"));

@@ -27,3 +27,18 @@ pub(crate) const CERTIFICATE_CLOCK_SKEW: Duration = Duration::from_secs(300);
 
 /// A certificate from a secret is reported as expiring this long before it does.
 pub(crate) const CERTIFICATE_EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// The DNS providers, and the published hosts. Every host is matched against each provider, and a failed update is
+/// repeated for all published hosts, within the rate limits of providers.
+pub(crate) const DNS_ENTRIES_MAX: usize = 32;
+
+/// The addresses of one family that a published host gets, lowest first. They fit a DNS response without EDNS.
+pub(crate) const PUBLISHED_ADDRESSES_MAX: usize = 16;
+
+/// The pause after a provider has failed to remove the record of a challenge.
+pub(crate) const CLEANUP_DELAY: Duration = Duration::from_mins(10);
+
+/// The failures in a row after which the hosts under a wildcard order their own certificates: outages before its first
+/// certificate, which take 12 minutes, and refusals of a renewal, which take 3 hours.
+pub(crate) const WILDCARD_OUTAGES_MAX: u32 = 8;
+pub(crate) const WILDCARD_REFUSALS_MAX: u32 = 6;

@@ -178,6 +178,8 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::User { .. } => V10,
         Write::StackPolicy { object, .. } => for_allowances(&object.allowed),
         Write::Cluster { object, .. } if !object.routes.is_empty() => V16,
+        Write::Cluster { object, .. } if object.spec.labels.contains_key(label::DNS_PROVIDERS) => V16,
+        Write::Certificate { object, .. } if object.challenge_record.is_some() => V16,
         // An older manager that joined later would create unencrypted networks.
         Write::Cluster { object, .. } if encrypts_by_default(&object.spec) => FormatVersion::V15,
         // It would also show the command to viewers.

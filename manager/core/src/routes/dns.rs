@@ -1,0 +1,131 @@
+//! Decides which hosts use a DNS provider and which share a wildcard's certificate, and reads the swarm's credentials.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use shoal_proto::model::{
+    CertificateSubject, Issued, Labels, Route, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec,
+    SensitiveBytes,
+};
+use shoal_syntax::label::ACME_EAB;
+use shoal_syntax::text;
+
+use super::{CertificateSource, certificate_source};
+use crate::labels::dns::{Provider, provider_secret, providers};
+use crate::limits::{WILDCARD_OUTAGES_MAX, WILDCARD_REFUSALS_MAX};
+use crate::store::Tables;
+
+/// The account that the user already has with a CA (RFC 8555, 7.3.4).
+#[derive(Debug)]
+pub struct ExternalAccount {
+    pub id: String,
+    pub key: SensitiveBytes,
+}
+
+impl ExternalAccount {
+    fn parse(data: &[u8]) -> Result<Self, String> {
+        let text = text::decode_lossy(data);
+        let (id, key) = text.trim().rsplit_once(':').unwrap_or_default();
+        let key = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let key = URL_SAFE_NO_PAD.decode(key).unwrap_or_default();
+        if id.is_empty() || id.contains(char::is_whitespace) || key.is_empty() {
+            return Err("it must be one line, KEY_ID:HMAC_KEY, with the key in Base64".to_owned());
+        }
+        Ok(Self { id: id.to_owned(), key: key.into() })
+    }
+}
+
+/// What the swarm's labels use a secret for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Credential {
+    Provider,
+    ExternalAccount,
+}
+
+impl Credential {
+    /// Returns the names of the secrets in the swarm's labels.
+    pub(crate) fn all(labels: &Labels) -> impl Iterator<Item = (&str, Self)> {
+        let account = labels.get(ACME_EAB).map(|name| (name.as_str(), Self::ExternalAccount));
+        providers(labels).map(|(_, name)| (name, Self::Provider)).chain(account)
+    }
+
+    pub(crate) fn check(self, secret: &SecretOrConfigSpec) -> Result<(), String> {
+        match self {
+            Self::Provider => read(secret, Provider::parse).map(drop),
+            Self::ExternalAccount => read(secret, ExternalAccount::parse).map(drop),
+        }
+    }
+}
+
+pub(crate) fn swarm_secret<'a>(tables: &'a Tables, name: &str) -> Result<&'a SecretOrConfig, String> {
+    let found = tables.secret_or_config_named(SecretOrConfigKind::Secret, name);
+    found.map(AsRef::as_ref).ok_or_else(|| format!("secret {name:?} was not found: create it first"))
+}
+
+fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
+    let parsed = if secret.labels.contains_key(STACK_LABEL) {
+        Err("a stack's deployers could read or replace it: create it outside any stack".to_owned())
+    } else if secret.driver.is_some() || secret.template.is_some() {
+        Err("it comes from a driver or a template".to_owned())
+    } else {
+        parse(secret.data.reveal())
+    };
+    parsed.map_err(|reason| format!("the swarm cannot use secret {}: {reason}", secret.name))
+}
+
+/// Returns the external account that a new ACME account must be bound to.
+///
+/// # Errors
+/// Fails with a message for the user if its secret is unusable.
+pub fn external_account(tables: &Tables) -> Result<Option<ExternalAccount>, String> {
+    let name = tables.cluster().and_then(|cluster| cluster.spec.labels.get(ACME_EAB));
+    name.map(|name| read(&swarm_secret(tables, name)?.spec, ExternalAccount::parse)).transpose()
+}
+
+/// Returns whether the host's certificate is obtained by DNS-01.
+#[must_use]
+pub fn has_provider(tables: &Tables, host: &str) -> bool {
+    tables.cluster().is_some_and(|cluster| provider_secret(&cluster.spec.labels, host).is_some())
+}
+
+/// Returns the provider of the host's domain. It also writes the records that the host's CNAMEs lead to.
+///
+/// # Errors
+/// Fails with a message for the user if there is none, or if its secret is unusable.
+pub fn provider(tables: &Tables, host: &str) -> Result<Provider, String> {
+    let name = tables.cluster().and_then(|cluster| provider_secret(&cluster.spec.labels, host));
+    read(&swarm_secret(tables, name.ok_or_else(|| no_provider(host))?)?.spec, Provider::parse)
+}
+
+pub(crate) fn no_provider(host: &str) -> String {
+    format!("{host} needs a DNS provider: add one with `shoal swarm update --dns-provider-add DOMAIN=SECRET`")
+}
+
+/// Returns the name in the certificate that an ACME host uses: its own, or the wildcard that covers it.
+///
+/// An issued wildcard is renewed for as long as a host uses it, so the removal of its route disturbs no other stack. Nor
+/// does a wildcard that cannot be obtained: its hosts soon order their own. A user's own wildcard is never shared.
+pub(crate) fn certified_name(tables: &Tables, host: &str) -> String {
+    let is_usable = |wildcard: &String| {
+        let stored = tables.certificate_of(&CertificateSubject::Host(wildcard.clone()));
+        let is_routed = || matches!(certificate_source(tables, wildcard), Some(CertificateSource::Acme(_)));
+        match stored {
+            Some(it) if it.issued.is_some() && !it.issuer.is_empty() => it.refusals < WILDCARD_REFUSALS_MAX,
+            Some(it) => is_routed() && (it.error.is_empty() || (1..WILDCARD_OUTAGES_MAX).contains(&it.outages)),
+            None => is_routed(),
+        }
+    };
+    let wildcard = Route::wildcard_of(host).filter(|wildcard| has_provider(tables, wildcard) && is_usable(wildcard));
+    wildcard.unwrap_or_else(|| host.to_owned())
+}
+
+/// Returns the obtained certificate that the host serves. One that it has used before fills in while another is ordered.
+pub(crate) fn served_certificate<'a>(tables: &'a Tables, host: &str) -> Option<&'a Issued> {
+    let issued = |name: String| tables.certificate_of(&CertificateSubject::Host(name))?.issued.as_ref();
+    let uses_acme = matches!(certificate_source(tables, host), Some(CertificateSource::Acme(_)));
+    if !uses_acme {
+        return issued(host.to_owned());
+    }
+    issued(certified_name(tables, host))
+        .or_else(|| issued(host.to_owned()))
+        .or_else(|| issued(Route::wildcard_of(host)?))
+}
