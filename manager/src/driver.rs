@@ -32,7 +32,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::ca::fingerprint;
-use crate::floating_command::WantedRun;
+use crate::floating_runs::{WantedRun, Work};
 use crate::limits::{INPUT_BATCH_MAX, REMOVAL_CONFIRM_DELAY, SLOW_ITERATION, TRANSFER_TIMEOUT};
 use crate::plugins::Plugins;
 use crate::priority;
@@ -54,6 +54,7 @@ pub(crate) struct Driver {
     pub(crate) peers: Peers,
     pub(crate) plugins: Plugins,
     pub(crate) floating_command: watch::Sender<WantedRun>,
+    pub(crate) address_records: watch::Sender<WantedRun>,
     pub(crate) inbox: Inbox,
     pub(crate) events: mpsc::Receiver<PeerEvent>,
     pub(crate) view: watch::Sender<View>,
@@ -346,13 +347,17 @@ impl Driver {
             Output::ImagePlan { node, session, plan } => self.notify(node, session, SessionEvent::ImagePlan(plan)),
             Output::AskDriver(request) => self.state.feedback.extend(self.plugins.submit(request)),
             Output::RunFloatingCommand { started, command } => {
-                self.floating_command.send_replace(Some((started, command)));
+                self.floating_command.send_replace(Some((started, Work::Command(command))));
+            }
+            Output::PublishAddresses { started, records } => {
+                self.address_records.send_replace(Some((started, Work::Records(records))));
             }
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");
                 if leadership != Leadership::Leader {
                     self.floating_command.send_replace(None);
+                    self.address_records.send_replace(None);
                 }
                 self.state.removed_since = None;
                 self.view.send_modify(|view| {

@@ -7,42 +7,16 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use shoal_manager_core::{FloatingCommand, Input};
-use shoal_proto::model::Timestamp;
+use shoal_manager_core::FloatingCommand;
 use tokio::io::{AsyncReadExt, sink};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
-use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::driver::{Mailbox, Message};
-use crate::limits::{FLOATING_COMMAND_TIMEOUT, FLOATING_OUTPUT_BYTES};
-
-/// The run that the control plane waits for, with its start. Any change kills the previous run.
-pub(crate) type WantedRun = Option<(Timestamp, FloatingCommand)>;
-
-/// Returns when the driver exits.
-pub(crate) async fn serve(mut wanted: watch::Receiver<WantedRun>, mailbox: Mailbox) {
-    loop {
-        let current = wanted.borrow_and_update().clone();
-        let running = async {
-            if let Some((started, command)) = current {
-                let result = run(&command, FLOATING_COMMAND_TIMEOUT).await;
-                // Fails only if the driver has exited.
-                let _ = mailbox.send(Message::Inputs(vec![Input::FloatingCommandEnded { started, result }])).await;
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            biased;
-            changed = wanted.changed() => if changed.is_err() { return },
-            () = running => {}
-        }
-    }
-}
+use crate::limits::FLOATING_OUTPUT_BYTES;
 
 /// The error completes the sentence "Its last run ...".
-async fn run(command: &FloatingCommand, time_limit: Duration) -> Result<(), String> {
+pub(crate) async fn run(command: &FloatingCommand, time_limit: Duration) -> Result<(), String> {
     let mut output = Vec::new();
     let result = match timeout(time_limit, execute(command, &mut output)).await {
         Ok(Ok(status)) if status.success() => Ok(()),
@@ -93,7 +67,12 @@ impl Drop for ProcessGroup {
 mod tests {
     use shoal_proto::model::Sensitive;
 
+    use shoal_proto::model::Timestamp;
+
     use super::*;
+    use crate::driver::Mailbox;
+    use crate::floating_runs::{Work, start};
+    use crate::limits::FLOATING_COMMAND_TIMEOUT;
 
     fn command(text: &str) -> FloatingCommand {
         FloatingCommand { command: Sensitive(text.to_owned()), environment: vec![("SHOAL_HOLDERS", "a b".to_owned())] }
@@ -140,9 +119,9 @@ mod tests {
         let path = directory.path().join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
         let text = format!("sleep 600 >{} & wait", path.display());
-        let (wanted, receiver) = watch::channel(Some((Timestamp(1), command(&text))));
         let (mailbox, _inbox) = Mailbox::new();
-        shoal_spawn::spawn(serve(receiver, mailbox));
+        let wanted = start(&mailbox);
+        wanted.send_replace(Some((Timestamp(1), Work::Command(command(&text)))));
         // The pipe opens once the child runs, and ends when it is gone.
         let mut pipe = tokio::fs::File::open(&path).await.unwrap();
         wanted.send_replace(None);

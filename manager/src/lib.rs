@@ -19,6 +19,7 @@ pub mod backup;
 pub mod ca;
 pub mod certificates;
 mod config;
+mod dns;
 mod driver;
 mod encryption;
 mod error;
@@ -57,5 +58,6 @@ pub use shoal_manager_core::{
 };
 
 mod floating_command;
+mod floating_runs;
 #[cfg(test)]
 mod formats;

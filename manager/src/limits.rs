@@ -268,6 +268,26 @@ pub(crate) const SELF_TEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The addresses of a host that are tested at once. Any others are left out.
 pub(crate) const SELF_TEST_ADDRESSES_MAX: usize = 16;
 
+/// How long a DNS server may take for one query, and a provider for one change.
+pub(crate) const DNS_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const DNS_CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The size of a DNS provider's response. It holds a page of Cloudflare's records.
+pub(crate) const DNS_API_RESPONSE_BYTES_MAX: usize = 512 << 10;
+
+/// The CNAMEs that are followed from a challenge's name. A longer chain is probably a loop.
+pub(crate) const CNAME_CHAIN_MAX: usize = 8;
+
+/// How often the authoritative servers are asked for a challenge's record, and how long until the CA is asked anyway.
+pub(crate) const PROPAGATION_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const PROPAGATION_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The TTL of the records that Shoal writes, in seconds. It is the shortest that Cloudflare accepts.
+pub(crate) const DNS_RECORD_TTL: u32 = 60;
+
+/// The seconds by which a name server's clock may differ, as RFC 8945 recommends.
+pub(crate) const TSIG_CLOCK_SKEW: u16 = 300;
+
 /// The pause after a rate limit that states none, and the longest that a CA can ask for.
 pub(crate) const ACME_PAUSE: Duration = Duration::from_secs(3600);
 pub(crate) const ACME_PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -1,10 +1,13 @@
-//! Floating addresses: which node holds each, and when the administrator's command runs.
+//! Floating addresses: which node holds each. The administrator's command and the address records follow the same nodes.
 //!
 //! `controller` chooses the holders, which are stored, so a new leader changes nothing without a reason of its own.
-//! `command` decides when the shell runs the command. What a node does without a leader is up to `worker/core`.
+//! `command` and `records` decide what the shell does, and `runs` when. What a node does without a leader is up to
+//! `worker/core`.
 
 mod command;
 pub(crate) mod controller;
+mod records;
+mod runs;
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,17 +15,25 @@ use shoal_collections::SortedMap;
 use shoal_proto::model::{FloatingRole, Node, NodeId};
 use shoal_syntax::label::FLOATING_PAUSED;
 
+use crate::labels::dns;
 use crate::labels::floating::FloatingSettings;
 use crate::store::Tables;
+
+pub(crate) use records::stated_addresses;
 
 /// An earlier release may have stored invalid labels, which mean nothing.
 fn settings(tables: &Tables) -> FloatingSettings<'_> {
     tables.cluster().and_then(|cluster| FloatingSettings::from_labels(&cluster.spec.labels).ok()).unwrap_or_default()
 }
 
-/// Returns the label that a restored swarm needs, because the original may still run and hold the addresses.
+fn published_hosts(tables: &Tables) -> Vec<&str> {
+    tables.cluster().map(|cluster| dns::published_hosts(&cluster.spec.labels)).unwrap_or_default()
+}
+
+/// Returns the label that a restored swarm needs, because the original may still hold the addresses and the records.
 pub(crate) fn label_after_restore(tables: &Tables) -> Option<(String, String)> {
-    settings(tables).is_used().then(|| (FLOATING_PAUSED.to_owned(), true.to_string()))
+    let is_used = settings(tables).is_used() || !published_hosts(tables).is_empty();
+    is_used.then(|| (FLOATING_PAUSED.to_owned(), true.to_string()))
 }
 
 pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {

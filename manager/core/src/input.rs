@@ -187,6 +187,8 @@ pub enum Input {
     },
     /// The result of [`crate::Output::RunFloatingCommand`]. Users see the error, so it has none of the command's output.
     FloatingCommandEnded { started: Timestamp, result: Result<(), String> },
+    /// The result of [`crate::Output::PublishAddresses`].
+    PublishingEnded { started: Timestamp, result: Result<(), String> },
     /// A worker's stream has ended.
     SessionClosed { node: NodeId, session: SessionId },
 }

@@ -59,8 +59,8 @@ pub use control_plane::ControlPlane;
 pub use dispatch::route_backends;
 pub use input::{Input, NewSwarm, RequestId, SessionId, SnapshotOutcome};
 pub use output::{
-    Answer, CloseReason, DriverRequest, FloatingCommand, Leadership, LogEntry, Output, Persist, Snapshot,
-    SnapshotRecord,
+    AddressRecords, Answer, CloseReason, DriverRequest, FloatingCommand, Leadership, LogEntry, Output, Persist,
+    Snapshot, SnapshotRecord,
 };
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
 pub use store::{Change, ChangeSet, Difference, Member, ObjectKey};

@@ -4,6 +4,7 @@
 //! state comes after the [`Persist`] that makes it durable, so a shell that performs outputs one by one cannot send it
 //! too early.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use shoal_proto::model::{
     Sensitive, Service, Task, Timestamp,
 };
 
+use crate::labels::dns::Provider;
 use crate::store::{ChangeSet, Member, StoreSnapshot};
 use crate::{RequestId, SessionId};
 
@@ -69,6 +71,8 @@ pub enum Output {
     /// Run the command in the background, then feed [`crate::Input::FloatingCommandEnded`] back within a bounded time.
     /// Kill it if leadership ends or another run is requested.
     RunFloatingCommand { started: Timestamp, command: FloatingCommand },
+    /// Like [`Self::RunFloatingCommand`], but update DNS and feed [`crate::Input::PublishingEnded`] back.
+    PublishAddresses { started: Timestamp, records: AddressRecords },
     /// The leader has changed.
     Leadership(Leadership),
     /// The managers or their addresses have changed. Lists all of them, including this one.
@@ -187,6 +191,15 @@ pub struct DriverRequest {
 pub struct FloatingCommand {
     pub command: Sensitive,
     pub environment: Vec<(&'static str, String)>,
+}
+
+/// The A and AAAA records that the published hosts must have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressRecords {
+    /// Each host with its provider, or with the reason why it has none.
+    pub hosts: Vec<(String, Result<Provider, String>)>,
+    /// Sorted. They replace the records of their own families only.
+    pub addresses: Vec<IpAddr>,
 }
 
 /// The reason why a worker's stream is closed.

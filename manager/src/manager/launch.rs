@@ -44,8 +44,8 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
     let (changes, _) = broadcast::channel(CHANGES_KEPT);
     let (plugins, calls) = Plugins::new(config.plugins.clone(), mailbox.clone());
     shoal_spawn::spawn(calls.run());
-    let (floating_command, wanted_run) = watch::channel(None);
-    shoal_spawn::spawn(crate::floating_command::serve(wanted_run, mailbox.clone()));
+    let floating_command = crate::floating_runs::start(&mailbox);
+    let address_records = crate::floating_runs::start(&mailbox);
     let state = DriverState::default();
     let handle = ManagerHandle(Arc::new(Shared {
         node: config.node,
@@ -67,6 +67,7 @@ pub(super) fn launch(config: &ManagerConfig, parts: Parts) -> Result<Manager, Ma
         peers: Peers::new(own, &config.tls, server.peers(), peer_events),
         plugins,
         floating_command,
+        address_records,
         inbox,
         events,
         view,

@@ -8,8 +8,8 @@ use shoal_engine::events::now;
 use shoal_manager::routes::{Leaf, certificate_status, check_serving_nodes, settings, sign_in_service};
 use shoal_manager::{Tables, route_backends};
 use shoal_proto::model::{
-    FloatingAddressView, FloatingNode, FloatingStatus, HostPause, Route, SecretOrConfig, SecretOrConfigId,
-    ServiceRoutes, Side, Timestamp, normalize_path,
+    FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus, HostPause, Route, SecretOrConfig,
+    SecretOrConfigId, ServiceRoutes, Side, Timestamp, normalize_path,
 };
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::LogEntry;
@@ -32,12 +32,15 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
         previous: view.previous.map(node),
         fault: view.fault.unwrap_or_default(),
     };
+    let runs = |it: FloatingCommandStatus| types::FloatingCommand {
+        current: it.is_current,
+        error: it.error.unwrap_or_default(),
+    };
     types::FloatingStatus {
         addresses: status.addresses.into_iter().map(address).collect(),
         serving: status.serving.into_iter().map(node).collect(),
-        command: status
-            .command
-            .map(|it| types::FloatingCommand { current: it.is_current, error: it.error.unwrap_or_default() }),
+        command: status.command.map(runs),
+        records: status.records.map(runs),
         paused: status.is_paused,
     }
 }

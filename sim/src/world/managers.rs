@@ -235,7 +235,7 @@ impl<S: Scenario> World<S> {
                 let answer = if fails { Err("it is sealed: unseal it".to_owned()) } else { Ok(data) };
                 self.feed_manager(host, Input::DriverAnswered { id: request.id, answer });
             }
-            Output::RunFloatingCommand { .. } => {}
+            Output::RunFloatingCommand { .. } | Output::PublishAddresses { .. } => {}
             Output::CloseSession { session, reason, .. } => self.close_session(host, session, reason),
             Output::Leadership(leadership) => self.set_leadership(host, leadership),
             Output::Members(members) => {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeSpec, NodeState, Role, Task, Timestamp};
+use shoal_syntax::label::PUBLIC_ADDRESS;
 
 use super::Problems;
+use crate::floating::stated_addresses;
 use crate::limits::NODE_NAME_LENGTH;
 use crate::predicates::confirm_stopped;
 use crate::reconcile::membership::MembersView;
@@ -17,6 +19,10 @@ pub(crate) fn check_node_update(node: &Node, spec: &NodeSpec, members: &MembersV
     problems.add_if(spec.name.len() > NODE_NAME_LENGTH, || {
         format!("name must be {NODE_NAME_LENGTH} characters or fewer: this one has {}", spec.name.len())
     });
+    // An earlier release stored any value.
+    if spec.labels.get(PUBLIC_ADDRESS) != node.spec.labels.get(PUBLIC_ADDRESS) {
+        problems.0.extend(stated_addresses(&spec.labels).err().map(String::from));
+    }
     problems.into_result()?;
     let demoted = node.spec.role == Role::Manager && spec.role == Role::Worker;
     if !demoted {

@@ -60,6 +60,11 @@ impl ControlPlane {
                     leader_state.on_floating_command_end(started, result);
                 }
             }
+            Input::PublishingEnded { started, result } => {
+                if let Some(leader_state) = &mut self.leader {
+                    leader_state.on_publishing_end(started, result);
+                }
+            }
             Input::MemberAddress(member) => {
                 if let Some(leader_state) = &mut self.leader {
                     leader_state.member_address(member);

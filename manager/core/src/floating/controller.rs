@@ -8,19 +8,20 @@ use std::net::IpAddr;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, Cidr, FloatingAddress, FloatingAddressView, FloatingNode, FloatingStatus, HealthReport, Meta, Node,
-    NodeId, NodeState, Timestamp,
+    Availability, Cidr, FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus,
+    HealthReport, Meta, Node, NodeId, NodeState, Timestamp,
 };
+use shoal_syntax::label::PUBLIC_ADDRESS;
 
-use super::command::Command;
-use super::{advertised_address, settings};
+use super::runs::Runs;
+use super::{advertised_address, command, published_hosts, records, settings};
 use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER};
 use crate::names::{display_name, node_name};
 use crate::plan::Step;
 use crate::predicates::is_in_maintenance;
-use crate::routes;
 use crate::store::{Change, Tables, floating_id};
 use crate::versions::can_store;
+use crate::{AddressRecords, FloatingCommand, routes};
 
 /// What the leader knows about the nodes besides the store.
 pub(crate) trait Contact {
@@ -44,7 +45,8 @@ pub(crate) struct Controller {
     without_proxy: SortedSet<NodeId>,
     errors: SortedMap<NodeId, String>,
     failed_at: SortedMap<NodeId, Timestamp>,
-    pub(crate) command: Command,
+    pub(crate) command: Runs<FloatingCommand>,
+    pub(crate) records: Runs<AddressRecords>,
 }
 
 impl Controller {
@@ -57,7 +59,8 @@ impl Controller {
             without_proxy: SortedSet::new(),
             errors: SortedMap::new(),
             failed_at: SortedMap::new(),
-            command: Command::new(now),
+            command: Runs::new(now),
+            records: Runs::new(now),
         }
     }
 
@@ -67,6 +70,8 @@ impl Controller {
 
     pub(crate) fn on_change(&mut self, change: &Change) {
         self.is_due |= matches!(change, Change::Node(_) | Change::Cluster(_) | Change::FloatingAddress(_));
+        // It may have a DNS provider's credentials.
+        self.is_due |= matches!(change, Change::SecretOrConfig(_));
         if let Change::Node(node) = change
             && let (Some(removed), None) = (&node.before, &node.after)
         {
@@ -186,8 +191,8 @@ impl Controller {
         None
     }
 
-    /// Gives the command the facts in `tables`, which hold once the log entry `index` is committed. Returns the status
-    /// without the serving nodes.
+    /// Gives the command and the address records the facts in `tables`, which hold once the log entry `index` is committed.
+    /// Returns the status without the serving nodes.
     pub(crate) fn review(
         &mut self,
         tables: &Tables,
@@ -196,9 +201,15 @@ impl Controller {
         now: Timestamp,
     ) -> FloatingStatus {
         let settings = settings(tables);
-        let mut status = if settings.is_used() { self.status(tables, contact) } else { FloatingStatus::default() };
-        self.command.set_facts(settings.command, &status, index, now);
+        let hosts = published_hosts(tables);
+        let is_used = settings.is_used() || !hosts.is_empty();
+        let mut status = if is_used { self.status(tables, contact) } else { FloatingStatus::default() };
+        self.command.set_wanted(settings.command.and_then(|text| command::wanted(text, &status)), index, now);
+        let publishes = !hosts.is_empty() && !status.is_paused;
+        let records = if publishes { records::wanted(tables, &hosts, &status.serving) } else { None };
+        self.records.set_wanted(records, index, now);
         status.command = settings.command.map(|_| self.command.status());
+        status.records = self.records_status(tables);
         FloatingStatus { serving: Vec::new(), ..status }
     }
 
@@ -221,9 +232,21 @@ impl Controller {
             addresses: settings.addresses.iter().map(view).collect(),
             serving: self.serving(tables, contact).into_iter().filter_map(describe).collect(),
             command: settings.command.map(|_| self.command.status()),
-            records: None,
+            records: self.records_status(tables),
             is_paused: settings.is_paused,
         }
+    }
+
+    fn records_status(&self, tables: &Tables) -> Option<FloatingCommandStatus> {
+        if published_hosts(tables).is_empty() {
+            return None;
+        }
+        let mut status = self.records.status();
+        if !self.records.is_wanted() && !settings(tables).is_paused {
+            let fix = format!("`shoal node update --label-add {PUBLIC_ADDRESS}=ADDRESS NODE`");
+            status.error = Some(format!("no serving node has a public address: state them with {fix}"));
+        }
+        Some(status)
     }
 }
 

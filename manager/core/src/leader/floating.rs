@@ -1,4 +1,4 @@
-//! Drives the controller of floating addresses and its command.
+//! Drives the controller of floating addresses with its command and its address records.
 
 use shoal_proto::model::{NodeId, Timestamp};
 
@@ -32,7 +32,18 @@ impl LeaderState {
     }
 
     pub(crate) fn poll_floating_command(&mut self, tables: &Tables) -> Option<Output> {
-        self.floating.command.poll(tables.index(), self.now)
+        let command = self.floating.command.poll(tables.index(), self.now)?;
+        Some(Output::RunFloatingCommand { started: self.now, command })
+    }
+
+    pub(crate) fn poll_address_records(&mut self, tables: &Tables) -> Option<Output> {
+        let records = self.floating.records.poll(tables.index(), self.now)?;
+        Some(Output::PublishAddresses { started: self.now, records })
+    }
+
+    pub(crate) fn on_publishing_end(&mut self, started: Timestamp, result: Result<(), String>) {
+        self.floating.records.on_end(started, result, self.now);
+        self.floating.is_due = true;
     }
 
     pub(crate) fn on_floating_command_end(&mut self, started: Timestamp, result: Result<(), String>) {

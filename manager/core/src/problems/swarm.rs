@@ -61,7 +61,8 @@ fn check_floating(check: &mut Check<'_>) {
     let observed = check.observed;
     let status = &observed.floating;
     if status.is_paused {
-        let cause = "A restored swarm pauses them and their command, because the original may still run.";
+        let cause =
+            "A restored swarm pauses them, their command and its updates of DNS, because the original may still run.";
         let fix = "If no other swarm uses them, run `shoal swarm update --label-rm shoal.floating.paused`.";
         let finding = check.add(Rule::FloatingAddressDown, "The floating addresses are paused", cause, fix);
         finding.problem.severity = Severity::Warning;
@@ -72,6 +73,14 @@ fn check_floating(check: &mut Check<'_>) {
     if !cause.is_empty() {
         let fix = "Run `shoal swarm addresses`. A holder must be reachable, upgraded, not drained, and serve routes.";
         check.add(Rule::FloatingAddressDown, "A floating address is not served", &cause, fix);
+    }
+    if let Some(records) = &status.records {
+        if let Some(error) = &records.error {
+            let fix = "Run `shoal swarm addresses`. The leader keeps retrying.";
+            check.add(Rule::AddressRecordsStale, "The address records in DNS are not being updated", error, fix);
+        } else if !records.is_current {
+            check.unknown.push(Rule::AddressRecordsStale);
+        }
     }
     let Some(command) = &status.command else { return };
     if let Some(error) = &command.error {

@@ -9,6 +9,9 @@ pub struct FloatingStatus {
     pub serving: Vec<FloatingNode>,
     /// `None` if the swarm has no command.
     pub command: Option<FloatingCommand>,
+    /// The updates of address records in DNS. `None` if the swarm publishes none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub records: Option<FloatingCommand>,
     pub paused: bool,
 }
 

@@ -1,0 +1,91 @@
+//! Decides when the administrator's command or an update of DNS runs: one run at a time, until one with the newest facts
+//! has succeeded.
+//!
+//! Nothing about it is stored, so each new leader runs it once.
+
+use shoal_proto::model::{FloatingCommandStatus, Timestamp};
+
+use crate::limits::{FLOATING_COMMAND_RETRY, FLOATING_COMMAND_SETTLE};
+
+#[derive(Debug)]
+pub(crate) struct Runs<Work> {
+    /// The work with the newest facts, if it should run at all.
+    wanted: Option<Work>,
+    /// The log entry that must be committed before those facts are true.
+    index: u64,
+    /// When it succeeded with them.
+    succeeded_at: Option<Timestamp>,
+    /// The run in progress, and its start.
+    running: Option<(Timestamp, Work)>,
+    failures: u32,
+    error: Option<String>,
+    not_before: Timestamp,
+}
+
+impl<Work: Clone + PartialEq> Runs<Work> {
+    pub(super) fn new(now: Timestamp) -> Self {
+        let not_before = now + FLOATING_COMMAND_SETTLE;
+        Self { wanted: None, index: 0, succeeded_at: None, running: None, failures: 0, error: None, not_before }
+    }
+
+    /// Ends the current pause, because clients may be waiting.
+    pub(super) fn hurry(&mut self, now: Timestamp) {
+        self.not_before = now;
+    }
+
+    pub(super) fn set_wanted(&mut self, wanted: Option<Work>, index: u64, now: Timestamp) {
+        if wanted == self.wanted {
+            return;
+        }
+        if self.failures > 0 {
+            self.failures = 0;
+            self.hurry(now);
+        }
+        if wanted.is_none() {
+            self.error = None;
+        }
+        self.wanted = wanted;
+        self.index = index;
+        self.succeeded_at = None;
+    }
+
+    /// Starts a run if one is due. `committed` is the index of the committed state.
+    pub(crate) fn poll(&mut self, committed: u64, now: Timestamp) -> Option<Work> {
+        if self.running.is_some() || self.succeeded_at.is_some() || now < self.not_before || committed < self.index {
+            return None;
+        }
+        let work = self.wanted.clone()?;
+        self.running = Some((now, work.clone()));
+        Some(work)
+    }
+
+    pub(crate) fn on_end(&mut self, started: Timestamp, result: Result<(), String>, now: Timestamp) {
+        let Some((_, ran)) = self.running.take_if(|(at, _)| *at == started) else { return };
+        let Some(wanted) = &self.wanted else { return };
+        self.error = result.err();
+        if ran != *wanted {
+            return;
+        }
+        if self.error.is_none() {
+            self.failures = 0;
+            self.succeeded_at = Some(now);
+        } else {
+            let (first, longest) = FLOATING_COMMAND_RETRY;
+            self.not_before = now + first.saturating_mul(2u32.saturating_pow(self.failures)).min(longest);
+            self.failures = self.failures.saturating_add(1);
+        }
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// Returns since when no run has been needed, or `None` if one is.
+    pub(super) fn idle_since(&self) -> Option<Timestamp> {
+        if self.wanted.is_some() { self.succeeded_at } else { Some(Timestamp::default()) }
+    }
+
+    pub(super) fn status(&self) -> FloatingCommandStatus {
+        FloatingCommandStatus { is_current: self.succeeded_at.is_some(), error: self.error.clone() }
+    }
+}

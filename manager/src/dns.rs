@@ -1,0 +1,77 @@
+//! Changes DNS records through a provider, for ACME challenges and for published hosts. The core decides which and when.
+//!
+//! Every change can be repeated, because a new leader does not know how far its predecessor got. Errors are shown to
+//! users, so they contain no credentials.
+
+mod cloudflare;
+mod hook;
+mod http;
+pub(crate) mod lookup;
+mod rfc2136;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+
+use futures_util::future::join_all;
+use shoal_manager_core::AddressRecords;
+use shoal_manager_core::routes::{Provider, ProviderApi};
+use tokio::time::timeout;
+
+use crate::limits::DNS_CHANGE_TIMEOUT;
+
+type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// A change of one name's records.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Change<'a> {
+    /// Other values stay, because a wildcard and its parent have their challenges at one name.
+    AddText(&'a str),
+    RemoveText(&'a str),
+    /// Replaces the records of one family with at least one address.
+    SetAddresses(&'a [IpAddr]),
+}
+
+impl Change<'_> {
+    fn record_type(self) -> &'static str {
+        match self {
+            Self::AddText(_) | Self::RemoveText(_) => "TXT",
+            Self::SetAddresses([IpAddr::V6(_), ..]) => "AAAA",
+            Self::SetAddresses(_) => "A",
+        }
+    }
+}
+
+/// `name` has no final dot.
+pub(crate) async fn apply(provider: &Provider, name: &str, change: Change<'_>) -> Result<(), String> {
+    let applying = async {
+        match &provider.api {
+            ProviderApi::Rfc2136(server) => rfc2136::apply(server, name, change).await,
+            ProviderApi::Cloudflare(api) => cloudflare::apply(api, name, change).await,
+            ProviderApi::Hook(api) => hook::apply(api, name, change).await,
+        }
+    };
+    let reason = match timeout(DNS_CHANGE_TIMEOUT, applying).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => shoal_fs::chain(&*error),
+        Err(_) => "the provider did not respond in time".to_owned(),
+    };
+    Err(format!("failed to change the {} records of {name}: {reason}", change.record_type()))
+}
+
+/// Tries every host, and returns the first error.
+pub(crate) async fn publish(records: &AddressRecords) -> Result<(), String> {
+    let updates = records.hosts.iter().map(|(host, provider)| async move {
+        let provider = provider.as_ref().map_err(String::clone)?;
+        for family in records.addresses.chunk_by(|one, next| one.is_ipv4() == next.is_ipv4()) {
+            apply(provider, host, Change::SetAddresses(family)).await?;
+        }
+        Ok(())
+    });
+    let result: Result<(), String> = join_all(updates).await.into_iter().collect();
+    match &result {
+        Ok(()) => tracing::info!(addresses = ?records.addresses, "published the address records"),
+        Err(error) => tracing::warn!(error, "failed to publish the address records"),
+    }
+    result
+}

@@ -1,0 +1,20 @@
+//! The user's own endpoint. For challenges, it gets the requests of lego's `httpreq` provider.
+
+use hyper::Method;
+use serde_json::json;
+use shoal_manager_core::routes::HttpApi;
+
+use super::http::ApiClient;
+use super::{Change, Outcome};
+
+/// An error does not quote the response, which may repeat the request's credentials.
+pub(super) async fn apply(api: &HttpApi, name: &str, change: Change<'_>) -> Outcome<()> {
+    let fqdn = format!("{name}.");
+    let (path, body) = match change {
+        Change::AddText(value) => ("/present", json!({"fqdn": fqdn, "value": value})),
+        Change::RemoveText(value) => ("/cleanup", json!({"fqdn": fqdn, "value": value})),
+        Change::SetAddresses(all) => ("/addresses", json!({"fqdn": fqdn, "type": change.record_type(), "values": all})),
+    };
+    let (status, _) = ApiClient::new(api).await?.send(Method::POST, path, Some(body)).await?;
+    if status.is_success() { Ok(()) } else { Err(format!("the hook returned {status} for POST {path}").into()) }
+}

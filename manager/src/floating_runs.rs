@@ -1,0 +1,55 @@
+//! Performs the floating command or the updates of address records in the background, one run at a time.
+
+use shoal_manager_core::{AddressRecords, FloatingCommand, Input};
+use shoal_proto::model::Timestamp;
+use tokio::sync::watch;
+
+use crate::driver::{Mailbox, Message};
+use crate::limits::FLOATING_COMMAND_TIMEOUT;
+use crate::{dns, floating_command};
+
+#[derive(Debug, Clone)]
+pub(crate) enum Work {
+    Command(FloatingCommand),
+    Records(AddressRecords),
+}
+
+/// The run that the control plane waits for, with its start. Any change cancels the previous run.
+pub(crate) type WantedRun = Option<(Timestamp, Work)>;
+
+/// Starts a task that ends when the sender is dropped.
+pub(crate) fn start(mailbox: &Mailbox) -> watch::Sender<WantedRun> {
+    let (sender, wanted) = watch::channel(None);
+    shoal_spawn::spawn(serve(wanted, mailbox.clone()));
+    sender
+}
+
+async fn serve(mut wanted: watch::Receiver<WantedRun>, mailbox: Mailbox) {
+    loop {
+        let current = wanted.borrow_and_update().clone();
+        let running = async {
+            if let Some((started, work)) = current {
+                // Boxed, so that a swarm without such work does not hold its memory.
+                let ended = Box::pin(perform(started, work)).await;
+                // Fails only if the driver has exited.
+                let _ = mailbox.send(Message::Inputs(vec![ended])).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            changed = wanted.changed() => if changed.is_err() { return },
+            () = running => {}
+        }
+    }
+}
+
+async fn perform(started: Timestamp, work: Work) -> Input {
+    match work {
+        Work::Command(command) => {
+            let result = floating_command::run(&command, FLOATING_COMMAND_TIMEOUT).await;
+            Input::FloatingCommandEnded { started, result }
+        }
+        Work::Records(records) => Input::PublishingEnded { started, result: dns::publish(&records).await },
+    }
+}
