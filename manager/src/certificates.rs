@@ -1,6 +1,7 @@
 //! Obtains and renews the certificates of routes while this manager leads. The core decides what is due.
 
 mod acme;
+mod dns_challenge;
 mod http;
 mod job;
 mod self_test;
@@ -56,8 +57,12 @@ async fn run(manager: &ManagerHandle) {
         let mut is_stale = false;
         let changed = async {
             sleep(CERTIFICATE_PASS_INTERVAL).await;
-            let matters =
-                |change: &Change| matches!(change, Change::Service(_) | Change::Cluster(_) | Change::Certificate(_));
+            let matters = |change: &Change| {
+                matches!(
+                    change,
+                    Change::Service(_) | Change::Cluster(_) | Change::Certificate(_) | Change::SecretOrConfig(_)
+                )
+            };
             while changes.recv().await.is_ok_and(|set| !set.resynced && !set.changes.iter().any(matters)) {}
             changes = changes.resubscribe();
         };
@@ -129,6 +134,10 @@ async fn perform(action: Action, mut job: Job<'_>) -> CertificateSubject {
         }
         Action::CheckRenewal => {
             acme::check_renewal(&mut job).await;
+            job.save().await
+        }
+        Action::CleanUp => {
+            dns_challenge::clean_up(&mut job).await;
             job.save().await
         }
         Action::Remove => job

@@ -1,4 +1,4 @@
-//! Orders certificates by ACME with the HTTP-01 challenge (RFC 8555).
+//! Orders certificates by ACME with the HTTP-01 or the DNS-01 challenge (RFC 8555).
 //!
 //! An order and its key are committed before the CA is asked to validate. Every later step first reads the order's state
 //! from the CA, so any leader can repeat it.
@@ -6,20 +6,20 @@
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, Identifier, NewAccount,
-    NewOrder, Order, OrderStatus, Problem, RetryPolicy,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, ExternalAccountKey,
+    Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use shoal_manager_core::routes::certificates::{Failure, record_order, record_test};
-use shoal_manager_core::routes::{AcmeSettings, Leaf};
+use shoal_manager_core::routes::{AcmeSettings, Leaf, external_account, has_provider};
 use shoal_proto::model::{AcmeOrder, Certificate, ControlRequest, Issued, Sensitive, Timestamp};
 
 use super::http::Http;
 use super::job::{Job, JobError};
-use super::self_test;
 use super::x509::{for_host, timestamp};
+use super::{dns_challenge, self_test};
 use crate::limits::ACME_PAUSE;
 use crate::log_broker::now;
 
@@ -35,10 +35,15 @@ pub(super) async fn create_account(job: &Job<'_>) -> Result<Issued, JobError> {
     let address = format!("mailto:{}", settings.email);
     let contact = Vec::from_iter((!settings.email.is_empty()).then_some(address.as_str()));
     let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let created =
-        Account::builder_with_http(Box::new(http.clone())).create(&new, settings.directory.to_owned(), None).await;
+    let external = external_account(&job.tables).map_err(JobError::refusal)?;
+    let external = external.map(|account| ExternalAccountKey::new(account.id, account.key.reveal()));
+    let builder = Account::builder_with_http(Box::new(http.clone()));
+    let created = builder.create(&new, settings.directory.to_owned(), external.as_ref()).await;
     let (account, credentials) = created.map_err(|error| match error {
         Error::Json(_) => http.classify(Error::Str("the response is not an ACME directory: check --acme-directory")),
+        Error::Api(problem) if problem.r#type.as_ref().is_some_and(|it| it.ends_with("externalAccountRequired")) => {
+            JobError::refusal("the CA requires an external account: run `shoal swarm update --acme-eab SECRET`")
+        }
         error => http.classify(error),
     })?;
     Ok(Issued {
@@ -59,6 +64,11 @@ async fn sign_in(job: &Job<'_>) -> Result<(Account, Http), JobError> {
 }
 
 pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobError> {
+    let mut kind = ChallengeType::Http01;
+    if has_provider(&job.tables, host) {
+        kind = ChallengeType::Dns01;
+        job.certificate.self_test = None;
+    }
     let (account, http) = sign_in(job).await?;
     let opened = open_order(&account, &mut job.certificate, host).await;
     // The CA has lost or deactivated the account. Without its record, another is created.
@@ -77,7 +87,13 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         .key
         .clone();
     job.save().await?;
-    if order.state().status == OrderStatus::Pending {
+    let mut advice = DNS_ADVICE.to_owned();
+    if kind == ChallengeType::Dns01 {
+        advice = match dns_value(&mut order).await.map_err(|error| http.classify(error))? {
+            Some(value) => dns_challenge::present(job, host, &value).await?,
+            None => "check the domain's DNS provider and name servers".to_owned(),
+        };
+    } else if order.state().status == OrderStatus::Pending {
         let (result, reason) = self_test::run(&job.tables, host).await;
         if record_test(&job.tables, &mut job.certificate, result) {
             let message = format!("the leader's own test of the challenge failed: {reason}; {DNS_ADVICE}");
@@ -85,10 +101,11 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         }
     }
     let request = for_host(host)?.serialize_request(&KeyPair::from_pem(&key.0)?)?;
-    let chain = match finish(&mut order, request.der()).await {
+    let chain = match finish(&mut order, kind, request.der()).await {
         Ok(chain) => chain,
         Err(error) if order.state().status == OrderStatus::Invalid => {
-            return Err(JobError::refusal(reason(&account, order.url()).await.unwrap_or_else(|| error.to_string())));
+            let message = reason(&account, order.url()).await.map(|it| format!("validation failed: {it}; {advice}"));
+            return Err(JobError::refusal(message.unwrap_or_else(|| error.to_string())));
         }
         Err(error) => return Err(http.classify(error)),
     };
@@ -126,7 +143,17 @@ async fn open_order(account: &Account, certificate: &mut Certificate, host: &str
     Ok(order)
 }
 
-async fn finish(order: &mut Order, request: &[u8]) -> Result<String, Error> {
+/// Returns the content of the TXT record, unless the CA needs none any more. An order has one name.
+async fn dns_value(order: &mut Order) -> Result<Option<String>, Error> {
+    let mut authorizations = order.authorizations();
+    let Some(mut authorization) = authorizations.next().await.transpose()? else { return Ok(None) };
+    if authorization.status != AuthorizationStatus::Pending {
+        return Ok(None);
+    }
+    Ok(authorization.challenge(ChallengeType::Dns01).map(|challenge| challenge.key_authorization().dns_value()))
+}
+
+async fn finish(order: &mut Order, kind: ChallengeType, request: &[u8]) -> Result<String, Error> {
     if order.state().status == OrderStatus::Pending {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -135,8 +162,8 @@ async fn finish(order: &mut Order, request: &[u8]) -> Result<String, Error> {
                 continue;
             }
             let mut challenge = authorization
-                .challenge(ChallengeType::Http01)
-                .ok_or(Error::Str("the CA offers no HTTP-01 challenge"))?;
+                .challenge(kind.clone())
+                .ok_or_else(|| Error::Other(format!("the CA does not offer the challenge {kind:?}").into()))?;
             if challenge.status == ChallengeStatus::Pending {
                 challenge.set_ready().await?;
             }
@@ -154,8 +181,7 @@ async fn reason(account: &Account, url: &str) -> Option<String> {
     let mut order = account.order(url.to_owned()).await.ok()?;
     let mut authorizations = order.authorizations();
     let authorization = authorizations.next().await?.ok()?;
-    let detail = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()?.detail.as_ref())?;
-    Some(format!("validation failed: {detail}; {DNS_ADVICE}"))
+    authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref()?.detail.clone())
 }
 
 fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {

@@ -23,11 +23,15 @@ impl JobError {
     pub(super) fn refusal(message: impl Into<String>) -> Self {
         Self { failure: Failure::Refusal, message: message.into() }
     }
+
+    pub(super) fn outage(message: String) -> Self {
+        Self { failure: Failure::Outage, message }
+    }
 }
 
 impl<E: std::error::Error> From<E> for JobError {
     fn from(error: E) -> Self {
-        Self { failure: Failure::Outage, message: shoal_fs::chain(&error) }
+        Self::outage(shoal_fs::chain(&error))
     }
 }
 

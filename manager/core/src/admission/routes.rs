@@ -10,7 +10,9 @@ use super::Problems;
 use super::route_objects::{check_content, check_named_objects};
 use crate::constraint::Constraint;
 use crate::labels::ACME_PREFIX;
-use crate::routes::{Content, check_serving_nodes, settings};
+use crate::routes::{
+    CertificateSource, Content, check_serving_nodes, has_provider, issuing_source, no_provider, settings,
+};
 use crate::store::Tables;
 
 pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec, problems: &mut Problems) {
@@ -57,17 +59,28 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
         "a service on the host's network cannot have a route: use an overlay network".to_owned()
     });
     check_named_objects(tables, spec, &routes, problems);
-    check_wildcards(&routes, problems);
+    check_wildcards(tables, existing, &routes, problems);
     if !routes.suits_older_nodes() {
         problems.0.extend(check_serving_nodes(tables, "these route options").err());
     }
     check_hosts(tables, spec, &routes, problems);
 }
 
-fn check_wildcards(routes: &ServiceRoutes, problems: &mut Problems) {
-    if let Some(host) = routes.wildcards_without_certificate().next() {
-        let fix = "a wildcard needs your own certificate: name its secret in shoal.route.certificate";
-        problems.add(LabelError::invalid(label::ROUTE, host, fix));
+/// A wildcard that the service already has is skipped, so that the removal of its provider blocks no other change.
+fn check_wildcards(tables: &Tables, existing: Option<&Service>, routes: &ServiceRoutes, problems: &mut Problems) {
+    let stored = existing.and_then(|service| tables.route_spec(service.id));
+    for host in routes.wildcards_without_certificate() {
+        if stored.is_some_and(|stored| stored.wildcards_without_certificate().any(|known| known == host)) {
+            continue;
+        }
+        let fix = if host.matches('.').count() < 2 {
+            "clients accept no wildcard for a top-level domain: add a domain, as in *.shop.internal".to_owned()
+        } else if matches!(issuing_source(tables, host), CertificateSource::Acme(_)) && !has_provider(tables, host) {
+            format!("{}, or name your own certificate's secret in shoal.route.certificate", no_provider(host))
+        } else {
+            continue;
+        };
+        problems.add(LabelError::invalid(label::ROUTE, host, &fix));
     }
 }
 

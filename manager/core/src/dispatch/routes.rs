@@ -14,8 +14,8 @@ use super::assignments::{backends, exclude_suspects, task_addresses};
 use crate::limits::ROUTE_SECRET_BYTES;
 use crate::names::task_name;
 use crate::routes::{
-    CertificateSource, Content, certificate_source, default_error_page, fitting_version, is_selected, named_contents,
-    named_object, settings, sign_in_service,
+    CertificateSource, Content, certificate_source, default_error_page, fitting_version, has_provider, is_selected,
+    named_contents, named_object, served_certificate, settings, sign_in_service,
 };
 use crate::store::{Change, Tables};
 
@@ -41,6 +41,8 @@ impl Routes {
     pub(super) fn on_change(&mut self, change: &Change) {
         if let Change::Certificate(certificate) = change
             && let Some(CertificateSubject::Host(host)) = certificate.id(|it| it.subject.clone())
+            // Other hosts may share a wildcard.
+            && !host.starts_with('*')
         {
             self.stale_hosts.insert(host);
         } else if matches!(change, Change::Certificate(_) | Change::Cluster(_) | Change::SecretOrConfig(_)) {
@@ -205,7 +207,7 @@ fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) 
 fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     let source = certificate_source(tables, host)?;
     let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
-    let issued = stored.and_then(|stored| stored.issued.as_ref());
+    let issued = served_certificate(tables, host);
     let mut supplied = None;
     if let CertificateSource::Secret(secret) = source {
         let secret: &SecretOrConfig = secret?;
@@ -219,6 +221,7 @@ fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     };
     let mut record = HostRecord { pem: pem.into_bytes().into(), ..HostRecord::default() };
     if let CertificateSource::Acme(Some(acme)) = source
+        && !has_provider(tables, host)
         && stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0)
     {
         record.thumbprint = acme.account(tables).map(|account| account.public.clone());

@@ -3,17 +3,21 @@
 //! All of it follows from the store, so a new leader continues each order and each back-off. A certificate stays until it
 //! expires even without a route, so that removing and deploying a stack orders nothing.
 //!
+//! A host whose domain has a DNS provider uses DNS-01, and any other HTTP-01.
+//!
 //! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader behind NAT
 //! or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the delay.
 
 use std::time::Duration;
 
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, Issued, SelfTest, Timestamp};
+use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, Issued, SelfTest, Timestamp, Version};
 
+use super::dns::{Credential, certified_name, has_provider, swarm_secret};
 use super::{AcmeSettings, CertificateSource, certificate_source};
 use crate::limits::{
-    HOST_ORDER_WINDOW, HOST_ORDERS_MAX, ORDER_WINDOW, ORDERS_MAX, OUTAGE_DELAYS, REFUSAL_DELAYS, SELF_TEST_WAIT,
+    CLEANUP_DELAY, HOST_ORDER_WINDOW, HOST_ORDERS_MAX, ORDER_WINDOW, ORDERS_MAX, OUTAGE_DELAYS, REFUSAL_DELAYS,
+    SELF_TEST_WAIT,
 };
 use crate::names::truncate_middle;
 use crate::store::Tables;
@@ -23,6 +27,8 @@ use crate::store::Tables;
 pub enum Action {
     Obtain,
     CheckRenewal,
+    /// Remove the record of a DNS challenge that has ended.
+    CleanUp,
     Remove,
 }
 
@@ -45,6 +51,10 @@ impl Agenda {
         }
         at <= now
     }
+
+    fn is_cleanup_due(&mut self, certificate: &Certificate, now: Timestamp) -> bool {
+        certificate.challenge_record.as_ref().is_some_and(|record| self.is_due(record.remove_at, now))
+    }
 }
 
 /// Returns the certificates to obtain, check, test or remove now, within the CA's limit on orders.
@@ -54,11 +64,14 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
     let wanted = wanted(tables);
     let orders = tables.certificates().flat_map(|certificate| &certificate.ordered_at);
     let mut orders = orders.filter(|at| !agenda.is_due(**at + ORDER_WINDOW, now)).count();
-    let settings_changed = tables.cluster().map(|cluster| cluster.meta.version).unwrap_or_default();
+    let settings_changed = settings_version(tables);
     for (subject, issuer) in &wanted {
         let certificate = starting_point(tables, subject, issuer);
-        // New settings may be the fix for a CA that could not be reached.
-        let may_be_fixed = certificate.outages > 0 && settings_changed > certificate.meta.version;
+        if certificate.order.is_none() && agenda.is_cleanup_due(&certificate, now) {
+            agenda.due.push((Action::CleanUp, certificate));
+            continue;
+        }
+        let may_be_fixed = settings_changed > certificate.meta.version && depends_on_settings(tables, &certificate);
         if !may_be_fixed && !agenda.is_due(certificate.retry_at, now) {
             if has_failed_test(&certificate) {
                 agenda.to_test.push(certificate);
@@ -85,11 +98,31 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
                 AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
             }
         };
-        if !is_needed {
+        if agenda.is_cleanup_due(certificate, now) {
+            agenda.due.push((Action::CleanUp, Certificate::clone(certificate)));
+        } else if !is_needed {
             agenda.due.push((Action::Remove, Certificate::clone(certificate)));
         }
     }
     agenda
+}
+
+/// Returns the last change of the swarm's settings, or of a secret that they name.
+fn settings_version(tables: &Tables) -> Version {
+    let Some(cluster) = tables.cluster() else { return Version::default() };
+    let secrets = Credential::all(&cluster.spec.labels).filter_map(|(name, _)| swarm_secret(tables, name).ok());
+    secrets.map(|secret| secret.meta.version).fold(cluster.meta.version, Ord::max)
+}
+
+/// Returns whether new settings may be the fix for the last failure: for a server that could not be used, for a refused
+/// account, or for a host that the CA cannot reach.
+fn depends_on_settings(tables: &Tables, certificate: &Certificate) -> bool {
+    certificate.outages > 0
+        || match &certificate.subject {
+            CertificateSubject::Account(_) => certificate.refusals > 0,
+            CertificateSubject::Host(host) => has_failed_test(certificate) && has_provider(tables, host),
+            CertificateSubject::SwarmCa => false,
+        }
 }
 
 /// Returns each subject with its issuer. A host comes only after the CA or the account that it needs.
@@ -102,8 +135,10 @@ fn wanted(tables: &Tables) -> SortedMap<CertificateSubject, &str> {
             Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
         };
         let is_ready = |stored: &Certificate| stored.issuer == issuer && stored.issued.is_some();
-        if tables.certificate_of(&needed).is_some_and(|stored| is_ready(stored)) {
-            wanted.insert(CertificateSubject::Host(host.clone()), issuer);
+        let name = if issuer.is_empty() { host.clone() } else { certified_name(tables, host) };
+        let has_challenge = issuer.is_empty() || !name.starts_with('*') || has_provider(tables, &name);
+        if has_challenge && tables.certificate_of(&needed).is_some_and(|stored| is_ready(stored)) {
+            wanted.insert(CertificateSubject::Host(name), issuer);
         }
         wanted.insert(needed, issuer);
     }
@@ -118,7 +153,8 @@ pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &st
     match (tables.certificate_of(subject), subject) {
         (Some(stored), _) if stored.issuer == issuer => Certificate::clone(stored),
         (Some(stored), CertificateSubject::Host(_)) => {
-            Certificate { meta: stored.meta, issued: stored.issued.clone(), ..fresh }
+            let challenge_record = stored.challenge_record.clone();
+            Certificate { meta: stored.meta, issued: stored.issued.clone(), challenge_record, ..fresh }
         }
         (Some(stored), _) => Certificate { meta: stored.meta, ..fresh },
         (None, _) => fresh,
@@ -129,6 +165,15 @@ pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &st
 pub fn record_order(certificate: &mut Certificate, now: Timestamp) {
     certificate.ordered_at.retain(|at| now.since(*at) < ORDER_WINDOW);
     certificate.ordered_at.push(now);
+}
+
+/// Records the result of [`Action::CleanUp`]. A failure is repeated later, unless the domain has no provider any more.
+pub fn record_cleanup(tables: &Tables, certificate: &mut Certificate, is_removed: bool, now: Timestamp) {
+    let can_retry = matches!(&certificate.subject, CertificateSubject::Host(host) if has_provider(tables, host));
+    match &mut certificate.challenge_record {
+        Some(record) if !is_removed && can_retry => record.remove_at = now + CLEANUP_DELAY,
+        Some(_) | None => certificate.challenge_record = None,
+    }
 }
 
 fn has_failed_test(certificate: &Certificate) -> bool {
@@ -158,10 +203,11 @@ pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: T
 #[must_use]
 pub fn retry(tables: &Tables, hosts: &SortedSet<&str>, now: Timestamp) -> Vec<Certificate> {
     let uses_acme = |host: &&str| matches!(certificate_source(tables, host), Some(CertificateSource::Acme(Some(_))));
+    let names: SortedSet<String> = hosts.iter().map(|host| certified_name(tables, host)).collect();
     let mut waiting = Vec::new();
     for (subject, issuer) in wanted(tables) {
         let is_selected = match &subject {
-            CertificateSubject::Host(host) => hosts.contains(host.as_str()),
+            CertificateSubject::Host(host) => names.contains(host),
             CertificateSubject::Account(_) => hosts.iter().any(uses_acme),
             CertificateSubject::SwarmCa => false,
         };

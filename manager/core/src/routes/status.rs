@@ -2,6 +2,7 @@
 
 use shoal_proto::model::{CertificateSubject, SecretOrConfig, Timestamp};
 
+use super::dns::{certified_name, has_provider, no_provider, served_certificate};
 use super::{CertificateSource, Leaf, certificate_source};
 use crate::limits::CERTIFICATE_EXPIRY_NOTICE;
 use crate::store::Tables;
@@ -25,14 +26,25 @@ pub fn certificate_status(
     now: Timestamp,
     parse: &mut dyn FnMut(&SecretOrConfig) -> Result<Leaf, String>,
 ) -> Option<CertificateStatus> {
-    let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
-    let mut not_after = stored.and_then(|stored| Some(stored.issued.as_ref()?.not_after));
+    let source = certificate_source(tables, host)?;
+    let uses_acme = matches!(source, CertificateSource::Acme(_));
+    let name = if uses_acme { certified_name(tables, host) } else { host.to_owned() };
+    let stored = tables.certificate_of(&CertificateSubject::Host(name.clone()));
+    let mut not_after = served_certificate(tables, host).map(|issued| issued.not_after);
     let mut next_attempt = stored.map(|stored| stored.renew_at.max(stored.retry_at).max(now));
     let mut problem = stored.map(|stored| stored.error.clone()).unwrap_or_default();
-    let source = match certificate_source(tables, host)? {
+    if name != host && !problem.is_empty() {
+        problem = format!("it uses the certificate of {name}: {problem}");
+    }
+    let source = match source {
         CertificateSource::SwarmCa => "swarm",
         CertificateSource::Acme(None) => {
             problem = "ACME is off: turn it on with `shoal swarm update --acme-email ADDRESS`".to_owned();
+            next_attempt = None;
+            "acme"
+        }
+        CertificateSource::Acme(Some(_)) if host.starts_with('*') && !has_provider(tables, host) => {
+            problem = no_provider(host);
             next_attempt = None;
             "acme"
         }

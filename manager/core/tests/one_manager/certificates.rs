@@ -40,6 +40,7 @@ fn orders(host: &mut Host, time: Duration, failure: Option<Failure>) -> Vec<Dura
                     host.request(ControlRequest::RemoveCertificate { id: certificate.id }).unwrap();
                     continue;
                 }
+                (Action::CleanUp, _) => panic!("HTTP-01 leaves no record"),
                 (Action::CheckRenewal, _) => certificate.check_at = None,
                 (Action::Obtain, Some(failure)) if is_host => {
                     record_failure(&mut certificate, failure, "refused".to_owned(), now)
