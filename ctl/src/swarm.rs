@@ -5,6 +5,7 @@ mod backup;
 mod backup_flags;
 mod ca;
 mod command;
+mod dns_flags;
 mod floating;
 mod init_join;
 mod recover;

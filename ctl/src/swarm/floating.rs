@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use clap::Args;
-use shoal_api::types::{FloatingStatus, SwarmSpec};
+use shoal_api::types::{FloatingCommand, FloatingStatus, SwarmSpec};
 use shoal_collections::IndirectSort;
 use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND};
 
@@ -83,14 +83,17 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
     let mut serving: Vec<String> = status.serving.iter().map(|node| format!("{} ({})", node.name, node.addr)).collect();
     serving.indirect_sort();
     let serving = if serving.is_empty() { "no node".to_owned() } else { serving.join(", ") };
-    let command = match status.command {
+    let describe = |runs: Option<FloatingCommand>, lead_in: &str| match runs {
         None => "none".to_owned(),
         Some(_) if status.paused => "paused".to_owned(),
-        Some(command) if !command.error.is_empty() => format!("retrying; its last run {}", command.error),
-        Some(command) if command.current => "succeeded".to_owned(),
+        Some(runs) if !runs.error.is_empty() => format!("retrying; {lead_in}{}", runs.error),
+        Some(runs) if runs.current => "succeeded".to_owned(),
         Some(_) => "pending".to_owned(),
     };
     print_line("")?;
     print_line(&format!("Serving: {serving}"))?;
-    print_line(&format!("Command: {command}"))
+    if status.records.is_some() {
+        print_line(&format!("DNS update: {}", describe(status.records, "")))?;
+    }
+    print_line(&format!("Command: {}", describe(status.command, "its last run ")))
 }

@@ -8,6 +8,7 @@ use shoal_syntax::label::{
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup_flags::BackupFlags;
+use super::dns_flags::DnsFlags;
 use super::floating::FloatingFlags;
 use super::route_flags::RouteFlags;
 use crate::error::Error;
@@ -79,6 +80,8 @@ pub(crate) struct UpdateArgs {
     #[command(flatten)]
     routes: RouteFlags,
     #[command(flatten)]
+    dns: Box<DnsFlags>,
+    #[command(flatten)]
     floating: Box<FloatingFlags>,
     #[command(flatten)]
     backups: Box<BackupFlags>,
@@ -138,6 +141,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(locked);
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
+    flag_labels.extend(args.dns.into_labels(&spec, client).await?);
     flag_labels.extend(args.floating.into_labels(&spec, client).await?);
     flag_labels.extend(args.alert_delay.map(|delay| (ALERT_DELAY.to_owned(), delay)));
     flag_labels.extend(args.user_port.map(|port| (USERS_PORT.to_owned(), port)));

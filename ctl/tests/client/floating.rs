@@ -1,4 +1,4 @@
-//! Tests of `swarm addresses`, and of the flags for floating addresses.
+//! Tests of `swarm addresses`, and of the flags for floating addresses and DNS providers.
 
 use serde_json::json;
 
@@ -14,9 +14,13 @@ fn daemon(is_current: bool) -> FakeDaemon {
                 {"Address": "fd00::9", "Fault": "no node holds it"}
             ],
             "Serving": [{"Name": "host2", "Addr": "192.0.2.2"}],
+            "Records": {"Current": true},
             "Command": {"Error": "ended with exit status: 1"}
         })),
-        _ => ok(json!({"Spec": {"Labels": {"shoal.floating.addresses": "192.0.2.9, fd00:0::9"}}})),
+        "/info" => ok(json!({"FormatVersion": if is_current { 16 } else { 15 }})),
+        _ => ok(json!({"Spec": {"Labels": {
+            "shoal.floating.addresses": "192.0.2.9, fd00:0::9", "shoal.dns.providers": "a.com=a,b.com=b"
+        }}})),
     })
 }
 
@@ -27,7 +31,7 @@ fn the_addresses_are_listed_with_the_serving_nodes_and_the_command() {
     assert_eq!(
         output.split_whitespace().collect::<Vec<_>>().join(" "),
         "ADDRESS HOLDER STATE 192.0.2.9 host2 taking over from host1 fd00::9 no node holds it \
-         Serving: host2 (192.0.2.2) Command: retrying; its last run ended with exit status: 1"
+         Serving: host2 (192.0.2.2) DNS update: succeeded Command: retrying; its last run ended with exit status: 1"
     );
     assert_eq!(run(&fake, "swarm addresses --format {{.Command.Current}}").1, "false\n");
 }
@@ -46,9 +50,23 @@ fn the_flags_edit_the_list_of_addresses() {
 }
 
 #[test]
+fn the_flags_edit_the_lists_of_providers_and_published_hosts() {
+    for (flags, key, expected) in [
+        ("--dns-provider-add a.com=new,c.com=c", "shoal.dns.providers", json!("b.com=b,a.com=new,c.com=c")),
+        ("--dns-provider-rm a.com,b.com", "shoal.dns.providers", json!(null)),
+        ("--dns-publish-add a.com", "shoal.dns.publish", json!("a.com")),
+    ] {
+        let fake = daemon(true);
+        assert_eq!(run(&fake, &format!("swarm update {flags}")).0, Some(0));
+        assert_eq!(fake.take().pop().unwrap().json()["Labels"][key], expected);
+    }
+}
+
+#[test]
 fn an_older_daemon_is_sent_no_label_that_it_would_ignore() {
     let fake = daemon(false);
     let (code, _, error) = run(&fake, "swarm update --floating-command true");
     assert!(code == Some(1) && error.contains("an older shoald"), "{error}");
+    assert!(run(&fake, "swarm update --dns-publish-add a.com").2.contains("shoal swarm upgrade"));
     assert!(fake.take().iter().all(|request| request.method != "POST"));
 }

@@ -1,0 +1,58 @@
+//! The flags of `shoal swarm update` for DNS providers and for the external account. The leader validates their labels.
+
+use clap::Args;
+use shoal_api::types::{SwarmSpec, SystemInfo};
+use shoal_syntax::label::{self, ACME_EAB, DNS_PROVIDERS, DNS_PUBLISH};
+
+use crate::error::Error;
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Certificates and DNS")]
+pub(super) struct DnsFlags {
+    /// Secret with the KEY_ID:HMAC_KEY of an account that the CA requires; empty removes it
+    #[arg(long, value_name = "secret")]
+    acme_eab: Option<String>,
+    /// Obtain a domain's certificates by DNS-01, with the provider in the secret
+    #[arg(long, value_name = "domain=secret", value_delimiter = ',')]
+    dns_provider_add: Vec<String>,
+    /// Remove a domain's provider if it exists
+    #[arg(long, value_name = "domain", value_delimiter = ',')]
+    dns_provider_rm: Vec<String>,
+    /// Keep a host's address records pointed at the serving nodes
+    #[arg(long, value_name = "host", value_delimiter = ',')]
+    dns_publish_add: Vec<String>,
+    /// Stop updating a host's address records, and leave them as they are
+    #[arg(long, value_name = "host", value_delimiter = ',')]
+    dns_publish_rm: Vec<String>,
+}
+
+impl DnsFlags {
+    /// Returns the labels that the flags change. An empty value removes one.
+    pub(super) async fn into_labels(self, spec: &SwarmSpec, client: &Client) -> Result<Vec<(String, String)>, Error> {
+        let mut labels = Vec::from_iter(self.acme_eab.map(|secret| (ACME_EAB.to_owned(), secret)));
+        labels.extend(edit(spec, DNS_PROVIDERS, &self.dns_provider_add, &self.dns_provider_rm));
+        labels.extend(edit(spec, DNS_PUBLISH, &self.dns_publish_add, &self.dns_publish_rm));
+        if let Some(row) = labels.first().and_then(|(key, _)| label::find(key)) {
+            // An older daemon would store the labels and ignore them.
+            let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
+            if info.format_version < row.manager_format {
+                let message = "this daemon is too old for DNS providers and external accounts";
+                return Err(Error::usage(message, "first run `shoal swarm upgrade`"));
+            }
+        }
+        Ok(labels)
+    }
+}
+
+/// A new entry replaces the one for the same name.
+fn edit(spec: &SwarmSpec, key: &str, added: &[String], removed: &[String]) -> Option<(String, String)> {
+    if added.is_empty() && removed.is_empty() {
+        return None;
+    }
+    let mut entries = label::entries(&spec.labels, key);
+    entries
+        .retain(|entry| !added.iter().chain(removed).any(|other| other.split('=').next() == entry.split('=').next()));
+    entries.extend(added.iter().map(String::as_str));
+    Some((key.to_owned(), entries.join(",")))
+}
