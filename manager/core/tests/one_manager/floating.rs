@@ -92,11 +92,8 @@ fn a_viewer_can_neither_read_nor_set_the_command() {
     }
 }
 
-#[test]
-fn a_restored_swarm_is_paused() {
-    let mut host = swarm();
-    try_label(&mut host, FLOATING_ADDRESSES, "192.168.1.9").unwrap();
-    assert_eq!(host.plane.tables().floating_addresses().count(), 1);
+/// Replaces the swarm with one that is restored from its backup.
+pub(crate) fn restore(host: &mut Host) {
     let backup = StoreSnapshot::new(host.plane.tables(), Vec::new(), Vec::new()).encode().unwrap();
     let restore_node = RestoreNode {
         manager: RecoveryNode { raft_id: 77, node: node(), address: "192.168.1.2:2377".to_owned() },
@@ -108,6 +105,14 @@ fn a_restored_swarm_is_paused() {
     host.plane = ControlPlane::new(PlaneConfig::new(77, node(), [5, 6, 7, 8]), restored.clone()).unwrap();
     host.disk = restored;
     host.advance(std::time::Duration::from_secs(2));
+}
+
+#[test]
+fn a_restored_swarm_is_paused() {
+    let mut host = swarm();
+    try_label(&mut host, FLOATING_ADDRESSES, "192.168.1.9").unwrap();
+    assert_eq!(host.plane.tables().floating_addresses().count(), 1);
+    restore(&mut host);
     host.open_with(current());
     assert_eq!(host.plane.tables().floating_addresses().count(), 0);
     try_label(&mut host, FLOATING_PAUSED, "false").unwrap();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::{PendingState, StoreSnapshot};
 use shoal_manager_core::{
-    Answer, ControlPlane, DriverRequest, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId,
-    SnapshotRecord,
+    AddressRecords, Answer, ControlPlane, DriverRequest, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored,
+    SessionId, SnapshotRecord,
 };
 use shoal_proto::model::{
     AssignmentSet, Availability, ClusterId, ClusterSpec, ControlError, ControlReply, ControlRequest, Id, ImagePlan,
@@ -29,6 +29,8 @@ pub(crate) struct Host {
     pub(crate) routes: RouteTable,
     /// The requests made to secret drivers.
     pub(crate) driver_requests: Vec<DriverRequest>,
+    /// The last update of DNS, with its start.
+    pub(crate) address_records: Option<(Timestamp, AddressRecords)>,
     /// The last image plan of each node.
     pub(crate) image_plans: SortedMap<NodeId, ImagePlan>,
     /// The last revision that the worker received.
@@ -70,6 +72,7 @@ impl Host {
             assignments: AssignmentSet::default(),
             secrets: SortedMap::new(),
             driver_requests: Vec::new(),
+            address_records: None,
             routes: RouteTable::default(),
             image_plans: SortedMap::new(),
             last_revision: Revision(0),
@@ -166,6 +169,7 @@ impl Host {
                     }
                     Output::Compact { through } => self.disk.entries.retain(|entry| entry.index > through),
                     Output::AskDriver(request) => self.driver_requests.push(request),
+                    Output::PublishAddresses { started, records } => self.address_records = Some((started, records)),
                     Output::ImagePlan { node, plan, .. } => self.image_plans.extend([(node, plan)]),
                     Output::Reply { id, outcome, .. } => self.replies.push((id, outcome)),
                     Output::Assign { node: to, session, mut diff } if to == node() => {

@@ -7,6 +7,7 @@ mod changes;
 mod control;
 mod control_characters;
 mod cycles;
+mod dns;
 mod dry_run;
 mod floating;
 mod host;
