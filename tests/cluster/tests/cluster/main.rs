@@ -85,6 +85,7 @@ mod remote_tasks;
 mod removal;
 mod root_rotation;
 mod route_certificates;
+mod route_dns;
 mod routes;
 mod s3_backups;
 mod secret_drivers;

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use shoal_cluster_tests::{Client, Follower, Swarm};
 
 use super::releases::{Project, assert_has};
@@ -19,17 +19,9 @@ fn self_sign(swarm: &Swarm, name: &str) {
     .ok();
 }
 
-/// Returns Pebble and its DNS server, in which every name leads to `target`. Certificates last 30 seconds.
+/// Returns Pebble and its DNS server, in which every name leads to `target`.
 fn start_pebble(swarm: &Swarm, target: &str) -> [Follower; 2] {
     let number = swarm.hosts.len() + 1;
-    let address = swarm.lan.address(number);
-    let [both, ca, config] = ["both.pem", "ca.pem", "pebble.json"].map(|name| swarm.directory().join(name));
-    self_sign(swarm, &format!("IP:{address}"));
-    let settings = json!({"pebble": {
-        "listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": both, "privateKey": both,
-        "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": 30,
-    }});
-    fs::write(&config, settings.to_string()).unwrap();
     let dns = Follower::start(swarm.lan.command(number, "pebble-challtestsrv").args([
         "-http01=",
         "-https01=",
@@ -38,13 +30,28 @@ fn start_pebble(swarm: &Swarm, target: &str) -> [Follower; 2] {
         "-defaultIPv4",
         target,
     ]));
+    [start_ca(swarm, "127.0.0.1:8053", &json!({})), dns]
+}
+
+/// Starts Pebble with more `settings`, and makes it the swarm's CA. Certificates last 30 seconds.
+pub(super) fn start_ca(swarm: &Swarm, dns_server: &str, settings: &Value) -> Follower {
+    let number = swarm.hosts.len() + 1;
+    let address = swarm.lan.address(number);
+    let [both, ca, config] = ["both.pem", "ca.pem", "pebble.json"].map(|name| swarm.directory().join(name));
+    self_sign(swarm, &format!("IP:{address}"));
+    let mut all = json!({
+        "listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": both, "privateKey": both,
+        "httpPort": 80, "tlsPort": 443, "certificateValidityPeriod": 30,
+    });
+    all.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+    fs::write(&config, json!({"pebble": all}).to_string()).unwrap();
     let pebble = Follower::start(
         swarm
             .lan
             .command(number, "pebble")
             .env("PEBBLE_VA_NOSLEEP", "1")
             .env("PEBBLE_AUTHZREUSE", "0")
-            .args(["-dnsserver=127.0.0.1:8053", "-config"])
+            .args(["-dnsserver", dns_server, "-config"])
             .arg(config),
     );
     swarm.cli_ok(&format!(
@@ -54,10 +61,10 @@ fn start_pebble(swarm: &Swarm, target: &str) -> [Follower; 2] {
     wait_has("CERTIFICATE", || {
         outside(swarm, &format!("curl -sS --cacert both.pem https://{address}:15000/roots/0 | tee ca.pem"))
     });
-    [pebble, dns]
+    pebble
 }
 
-fn count(lines: &[String], part: &str) -> usize {
+pub(super) fn count(lines: &[String], part: &str) -> usize {
     lines.iter().filter(|line| line.contains(part)).count()
 }
 
