@@ -111,8 +111,8 @@ pub(super) fn check_new_content(
     }
 }
 
-/// A sign-in service may be missing, because Docker's client creates a stack's services in any order. Until it exists,
-/// the proxy admits nobody.
+/// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's services
+/// in any order. Until it has its route, the proxy admits nobody.
 pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
     let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
     for auth in routes.forward_auths() {
@@ -125,7 +125,7 @@ pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Res
         {
             return Err(format!("the sign-in service {name} is ambiguous: write the full name, {}", found.spec.name));
         }
-        if found.spec.name != spec.name {
+        if found.spec.name != spec.name && tables.route_spec(found.id).is_some() {
             sign_in_service(tables, spec, auth)?;
         }
     }

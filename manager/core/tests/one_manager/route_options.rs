@@ -6,10 +6,10 @@ use std::time::Duration;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlRequest, HostPause, LogDriver, NodeDescription, Rollback, RouteKey, RouteRecord, SecretOrConfigKind,
-    SecretOrConfigSpec, ServiceRecord,
+    SecretOrConfigSpec, ServiceRecord, ServiceSpec,
 };
 
-use super::host::{Host, description, get};
+use super::host::{Host, description, get, web};
 use super::routes::{Outcome, assert_refused, configure, create, labels};
 
 const CONFIG: SecretOrConfigKind = SecretOrConfigKind::Config;
@@ -112,6 +112,15 @@ fn a_route_follows_its_sign_in_service_and_never_gets_another_stacks_instead() {
     assert_refused(create(&mut host, "api", &second), "write the full name, shop_sso_gate");
     remove(&mut host, "shop_sso_gate");
     assert_eq!(found(&host), None);
+}
+
+#[test]
+fn a_sign_in_service_can_get_its_first_route_after_the_route_that_names_it() {
+    let mut host = swarm();
+    let gate = ServiceSpec { name: "gate".to_owned(), endpoint: Default::default(), ..web(1) };
+    host.request(ControlRequest::CreateService { spec: Box::new(gate) }).unwrap();
+    create(&mut host, "web", "a.com:80 shoal.route.forward-auth=gate:9").unwrap();
+    assert!(record(&host, "web").auth_services.is_empty());
 }
 
 #[test]
