@@ -15,6 +15,7 @@ step() {
 
 step tests/run.sh --all
 step tests/upgrade.sh
+step tests/proxy/run.sh
 step deploy/cross.sh check aarch64-apple-darwin --package shoal
 # The virtual machines run the programs that users get.
 deploy/package.sh

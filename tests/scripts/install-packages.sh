@@ -8,7 +8,7 @@ for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io
     shellcheck:shellcheck clang-14:clang-14 modprobe:kmod script:bsdutils jq:jq ps:procps podman:podman conmon:conmon \
     crun:crun runc:runc rclone:rclone fusermount3:fuse3 prometheus:prometheus node:nodejs npm:npm chromium:chromium \
     git:git ssh-agent:openssh-client pebble:pebble restic:restic rsync:rsync mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs \
-    nginx:nginx-light rpmbuild:rpm knotd:knot kdig:knot-dnsutils; do
+    htpasswd:apache2-utils nginx:nginx-light rpmbuild:rpm knotd:knot kdig:knot-dnsutils; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
 done
 # These have no command of their own to look for. Test containers hold nothing but busybox, so it must be the static one.

@@ -24,6 +24,7 @@ shellcheck deploy/sandbox.sh tests/{release,release-files,run,upgrade}.sh \
     deploy/demo/keep.sh deploy/demo/keep/*.sh tests/{applications,bench,hosts}/*.sh ctl/ui/vendor.sh \
     tests/hosts/{init,systemctl} tests/scripts/debian-root.sh
 shellcheck deploy/examples/floating/*.sh
+shellcheck tests/proxy/run.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
     tests/cluster/src/flaky.c deploy/demo/keep/api.c tests/hosts/log-commands.c
 
