@@ -1,6 +1,6 @@
 //! Serves one client's connection, within its time limits.
 //!
-//! hyper's buffers would be most of an idle HTTP/1 connection's memory, so hyper has the stream only during requests.
+//! hyper's buffers would be most of an idle HTTP/1 connection's memory, so hyper gives the stream back after a response.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::activity::{Activity, Stream, Watched};
 use crate::limits::{
-    HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
+    BUSY_TIME, HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
 };
 use crate::state::{Origin, Peer, Shared};
 use crate::tls::Acceptors;
@@ -72,17 +72,21 @@ async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::
     if peer.activity.is_http2.load(Relaxed) || stream.has_http2_preface().await.ok()? {
         return Box::pin(serve_http2(stream, &peer, closing)).await.ok();
     }
+    let mut hold = Duration::ZERO;
     loop {
-        stream = Box::pin(serve_http1(stream, &peer, &mut closing)).await?;
+        stream = Box::pin(serve_http1(stream, &peer, &mut closing, hold)).await?;
+        let released = Instant::now();
         next_wake().await;
+        hold = if released.elapsed() < BUSY_TIME { BUSY_TIME } else { Duration::ZERO };
     }
 }
 
-/// Returns the stream as soon as it is idle. This task is then woken by the next input, or by `closing`.
+/// Returns the stream once it is idle and `hold` has passed. This task is then woken by the next input, or by `closing`.
 async fn serve_http1(
     stream: Box<Watched>,
     peer: &Arc<Peer>,
     closing: &mut oneshot::Receiver<()>,
+    hold: Duration,
 ) -> Option<Box<Watched>> {
     let service = service_fn(|request| request::handle(Arc::clone(peer), request));
     let mut connection = http1::Builder::new()
@@ -90,7 +94,12 @@ async fn serve_http1(
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
-    let idle = poll_fn(|_| if peer.activity.is_idle.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending });
+    let idle = async {
+        if !hold.is_zero() {
+            sleep(hold).await;
+        }
+        poll_fn(|_| if peer.activity.is_idle.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
+    };
     tokio::select! {
         biased;
         _ = &mut connection => return None,

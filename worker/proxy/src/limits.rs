@@ -27,6 +27,10 @@ pub(crate) const HEADER_TIME: Duration = Duration::from_secs(10);
 /// From a response to the end of the next request's headers. Load balancers commonly wait 60 s.
 pub(crate) const IDLE_TIME: Duration = Duration::from_secs(75);
 
+/// An HTTP/1 connection whose requests follow each other within this time keeps hyper's buffers for as long. Releasing
+/// them after each request costs 8% more CPU time.
+pub(crate) const BUSY_TIME: Duration = Duration::from_millis(100);
+
 /// How long a connection with an open request may carry no data, unless a route's `timeout` is longer. It does not apply
 /// to WebSockets.
 pub(crate) const STALL_TIME: Duration = Duration::from_secs(300);

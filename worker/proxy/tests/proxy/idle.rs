@@ -8,26 +8,16 @@ use crate::fixture::{Proxy, assert_has, get};
 async fn a_connection_serves_requests_however_they_are_split() {
     let mut proxy = Proxy::start("http://shop.test").await;
     let post = "POST /post HTTP/1.1\nHost: shop.test\nContent-Length: 4\n\n";
-    let mut client = proxy.send("").await;
-    for (input, paths) in [
-        ("P".to_owned(), &[][..]),
-        (format!("{}ab", &post[1..]), &["/post"]),
-        (format!("cd{}", get("/late-body", "")), &["/late-body"]),
+    // The first input ends the first request's head, and the second ends those of the others.
+    for (first, second, paths) in [
+        (format!("{post}abcd"), get("/next", ""), &["/next"][..]),
+        (format!("{post}ab"), format!("cd{}", get("/after-body", "")), &["/after-body"]),
+        (get("/", "") + "GET /spl", format!("it{}{}", &get("", "")[4..], get("/last", "")), &["/split", "/last"]),
     ] {
-        client.write(&input).await;
-        for path in paths {
-            assert_has(&proxy.accept().await.1.answer().await, path);
-            client.response(204).await;
-        }
-    }
-    let mut client = proxy.send("").await;
-    for (input, paths) in [
-        (get("/first", ""), &["/first"][..]),
-        (format!("{post}abcd"), &["/post"]),
-        (get("/whole", "") + "GET /spl", &["/whole"]),
-        (format!("it HTTP/1.1\nHost: shop.test\n\n{}", get("/pipelined", "")), &["/split", "/pipelined"]),
-    ] {
-        client.write(&input).await;
+        let mut client = proxy.send(&first).await;
+        proxy.accept().await.1.answer().await;
+        client.response(204).await;
+        client.write(&second).await;
         for path in paths {
             assert_has(&proxy.accept().await.1.answer().await, path);
             client.response(204).await;
