@@ -15,7 +15,7 @@ use shoal_collections::SortedMap;
 use tempfile::TempDir;
 
 use crate::wire::{Attributes, Kind, Message, hash};
-use crate::{Pass, Progress, Receiver, Sender, Summary, TransferError};
+use crate::{LocalCopy, Pass, Progress, Receiver, Sender, Summary, TransferError};
 
 struct Trees {
     _directory: TempDir,
@@ -267,4 +267,29 @@ fn a_sender_cannot_reach_outside_the_target() {
         assert_eq!(result.is_ok(), is_accepted, "{message:?}: {result:?}");
         assert_eq!(describe(&trees.source), before, "{message:?}");
     }
+}
+
+#[test]
+fn a_local_copy_continues_in_the_same_directory_and_can_be_reversed() {
+    let trees = Trees::new();
+    let Trees { source, target, .. } = &trees;
+    let inodes = || [source, target].map(|root| root.metadata().unwrap().ino());
+    let before = inodes();
+    fs::write(source.join("table"), vec![1; 100_000]).unwrap();
+    fs::write(source.join("old"), "old").unwrap();
+    LocalCopy::open(source, target).unwrap().pass(Pass::Live).unwrap();
+
+    let mut copy = LocalCopy::open(source, target).unwrap();
+    assert!(File::open(target).unwrap().try_lock().is_err(), "another copy must wait");
+    copy.pass(Pass::Live).unwrap();
+    File::options().write(true).open(source.join("table")).unwrap().write_all_at(b"row", 50_000).unwrap();
+    fs::remove_file(source.join("old")).unwrap();
+    copy.pass(Pass::Final).unwrap();
+    trees.assert_equal();
+
+    fs::write(target.join("table"), "newer").unwrap();
+    LocalCopy::open(target, source).unwrap().pass(Pass::Final).unwrap();
+    assert_eq!(fs::read(source.join("table")).unwrap(), b"newer");
+    trees.assert_equal();
+    assert_eq!(inodes(), before);
 }
