@@ -77,6 +77,9 @@ pub(super) const PROBE_ETHERTYPE: u16 = 0x88b5;
 /// at boot.
 pub(super) const PORT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
+/// How often a published port that Docker has bound is tried. A try costs two sockets, and a migration waits for it.
+pub(super) const DOCKER_PORT_RETRY: Duration = Duration::from_millis(100);
+
 /// The maximum number of a service's ports of one protocol that are reserved against other processes. A reservation
 /// takes two sockets, so larger ranges are only checked for conflicts.
 pub(super) const RESERVED_PORTS_MAX: usize = 256;

@@ -27,16 +27,7 @@ pub(super) struct HeldPort {
 /// Reserves a port. If `port.published` is zero, the kernel picks one and the field is updated.
 pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let held = try_hold(port.protocol, SocketAddr::new(address, port.published)).and_then(|(held, chosen)| {
-        let both = port.host_ip.is_none().then(|| SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen)));
-        let ipv6 = match both.map(|both| try_hold(port.protocol, both)) {
-            // The host may have no IPv6.
-            None | Some(Err(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL)) => None,
-            Some(ipv6) => Some(ipv6?.0),
-        };
-        Ok((std::iter::once(held).chain(ipv6).collect(), chosen))
-    });
-    match held {
+    match try_hold_families(port.protocol, port.host_ip, port.published) {
         Ok((sockets, chosen)) => {
             port.published = chosen;
             Ok(HeldPort { _sockets: sockets })
@@ -47,6 +38,24 @@ pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
             Err(NetworkError::Kernel { step: format!("bind {address}:{}", port.published), source: error.into() })
         }
     }
+}
+
+/// Returns whether the port can be reserved on all addresses. Unlike [`hold`], it does not search for the holder.
+pub(super) fn is_free(protocol: PortProtocol, port: u16) -> bool {
+    try_hold_families(protocol, None, port).is_ok()
+}
+
+fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Result<(Vec<OwnedFd>, u16), Errno> {
+    let (held, chosen) = try_hold(protocol, SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port))?;
+    let mut sockets = vec![held];
+    if address.is_none() {
+        match try_hold(protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen))) {
+            // The host may have no IPv6.
+            Err(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL) => {}
+            ipv6 => sockets.push(ipv6?.0),
+        }
+    }
+    Ok((sockets, chosen))
 }
 
 fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16), Errno> {
@@ -84,25 +93,38 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
 /// Describes the process that has bound a port, on a best-effort basis.
 #[must_use]
 pub fn describe_holder(protocol: PortProtocol, port: u16) -> String {
-    let unknown = || "another process on this host".to_owned();
-    let Some(inode) = socket_with(protocol, port) else { return unknown() };
-    let wanted = format!("socket:[{inode}]");
-    let Ok(processes) = fs::read_dir("/proc") else { return unknown() };
-    for process in processes.flatten() {
+    match find_holder(protocol, port) {
+        None => "another process on this host".to_owned(),
+        Some((pid, _)) if pid == std::process::id().to_string() => {
+            format!("process {pid}, this daemon, for a container or service")
+        }
+        Some((pid, command)) => format!("process {pid}, {command}"),
+    }
+}
+
+/// Returns whether Docker has bound a port, or had until a moment ago.
+pub(super) fn is_docker_port(protocol: PortProtocol, port: u16) -> bool {
+    match find_holder(protocol, port) {
+        Some((_, command)) => matches!(command.as_str(), "dockerd" | "docker-proxy"),
+        None => is_free(protocol, port),
+    }
+}
+
+/// Returns the ID and the name of the process that has bound a port.
+fn find_holder(protocol: PortProtocol, port: u16) -> Option<(String, String)> {
+    let wanted = format!("socket:[{}]", socket_with(protocol, port)?);
+    for process in fs::read_dir("/proc").ok()?.flatten() {
         let name = process.file_name();
         let Some(pid) = name.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_digit())) else { continue };
         let Ok(files) = fs::read_dir(process.path().join("fd")) else { continue };
         let has =
             |path: std::path::PathBuf| fs::read_link(path).is_ok_and(|target| target.as_os_str() == wanted.as_str());
         if files.flatten().any(|file| has(file.path())) {
-            if pid == std::process::id().to_string() {
-                return format!("process {pid}, this daemon, for a container or service");
-            }
             let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-            return format!("process {pid}, {}", command.trim());
+            return Some((pid.to_owned(), command.trim().to_owned()));
         }
     }
-    unknown()
+    None
 }
 
 /// Resolves a binding to addresses. For an interface, these are its current addresses except the floating and the

@@ -45,7 +45,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::config::Tag;
 use super::executor::Executor;
 use super::firewall::ReplyHook;
-use super::limits::VERIFY_PERIOD;
+use super::limits::{DOCKER_PORT_RETRY, VERIFY_PERIOD};
 use super::plan::{OverlayRecord, PeerTable};
 use super::ports::HeldPort;
 use super::state::EndpointRecord;
@@ -98,8 +98,11 @@ impl Actor {
         let mut verify = interval(self.config.verify_period.unwrap_or(VERIFY_PERIOD));
         let is_periodic = self.config.verify_period.is_some();
         verify.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut retry = interval(DOCKER_PORT_RETRY);
+        retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let open_scopes = self.scopes.len();
+            let awaits_docker = self.scopes.values().any(|it| it.port_reservations.taken_by_docker().next().is_some());
             tokio::select! {
                 job = self.inbox.recv() => match job {
                     Some(job) => job(&mut self),
@@ -108,6 +111,11 @@ impl Actor {
                 Ok(()) = sctp_socket_opened(&mut self.scopes) => {
                     if let Ok(mut path) = self.data_path(NetworkScope::Swarm) {
                         path.reapply_vips();
+                    }
+                }
+                _ = retry.tick(), if awaits_docker => {
+                    if let Err(error) = self.each_path(|path| path.take_over_from_docker()) {
+                        tracing::warn!(%error, "failed to forward a port that Docker has freed");
                     }
                 }
                 _ = verify.tick(), if is_periodic && open_scopes > 0 => {

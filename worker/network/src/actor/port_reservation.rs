@@ -3,7 +3,8 @@
 //! A port is reserved only after it has been free for a grace period, so a host server that restarts, or starts after
 //! this daemon, can still bind it. A port that another process used is forwarded to its service from the moment it is
 //! reserved. If a server binds only one host address (a DNS resolver for virtual machines, for example), it keeps the
-//! port there and the service gets it on all other addresses.
+//! port there and the service gets it on all other addresses. A port that Docker frees is forwarded at once, because a
+//! migration hands it over.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use super::DataPath;
 use crate::error::protocol_name;
 use crate::firewall::PortKey;
 use crate::limits::RESERVED_PORTS_MAX;
-use crate::ports::{BoundAt, HeldPort, bound_at, hold, ports_in_use};
+use crate::ports::{BoundAt, HeldPort, bound_at, hold, is_docker_port, is_free, ports_in_use};
 use crate::{HostPort, NetworkError};
 
 /// Tracks who owns each port that services publish.
@@ -37,6 +38,7 @@ struct PortConflict {
     at: BoundAt,
     /// A human-readable description of the process.
     holder: String,
+    is_docker: bool,
 }
 
 impl PortConflict {
@@ -104,6 +106,11 @@ impl PortReservations {
         self.taken.iter().flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
     }
 
+    /// Returns the ports that Docker has bound.
+    pub(super) fn taken_by_docker(&self) -> impl Iterator<Item = PortKey> {
+        self.taken.iter().filter(|(_, taken)| taken.is_docker).map(|(key, _)| *key)
+    }
+
     /// Releases a port so that a container can publish it exclusively.
     pub(super) fn release(&mut self, key: PortKey) {
         self.reserved.remove(&key);
@@ -133,11 +140,14 @@ impl PortReservations {
                 }
                 Ok(_) => {
                     self.free_for(*key);
-                    taken.extend(self.taken.get(key).map(|holder| (*key, holder.clone())));
+                    let awaited = self.taken.get(key).filter(|conflict| !conflict.is_docker);
+                    taken.extend(awaited.map(|conflict| (*key, conflict.clone())));
                 }
                 Err(NetworkError::PortTaken { holder, .. }) => {
                     self.free_since.remove(key);
-                    taken.insert(*key, PortConflict { at: bound_at(protocol, published), holder });
+                    let known = self.taken.get(key).filter(|known| known.holder == holder);
+                    let is_docker = known.map_or_else(|| is_docker_port(protocol, published), |known| known.is_docker);
+                    taken.insert(*key, PortConflict { at: bound_at(protocol, published), holder, is_docker });
                 }
                 // The port is still forwarded.
                 Err(error) => {
@@ -180,6 +190,12 @@ impl DataPath<'_> {
     pub(super) fn check_new_ports(&mut self) {
         let desired = self.ports_to_bind();
         self.port_reservations.reconcile(&desired, None);
+    }
+
+    /// Forwards the ports that Docker has freed.
+    pub(super) fn take_over_from_docker(&mut self) -> Result<(), NetworkError> {
+        let has_freed = self.port_reservations.taken_by_docker().any(|(protocol, port)| is_free(protocol, port));
+        if has_freed && self.reserve_published_ports() { self.update_rules() } else { Ok(()) }
     }
 
     /// Reserves the ports that services publish. Returns whether the set of conflicts changed.

@@ -1,6 +1,8 @@
 //! Tests published ports that other processes on the host already use.
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::fd::OwnedFd;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::fabric::{Fabric, connect, serve, service, task_request, within};
@@ -59,4 +61,30 @@ async fn a_host_process_keeps_a_published_port() {
     assert!(listen(Ipv4Addr::UNSPECIFIED, 8080).is_err());
     networks.set_services(Vec::new(), Vec::new()).await.unwrap();
     assert!(listen(Ipv4Addr::UNSPECIFIED, 8080).is_ok());
+}
+
+#[tokio::test]
+async fn a_port_that_docker_frees_is_forwarded_without_a_verification_or_a_grace_period() {
+    let fabric = Fabric::new(2);
+    let host = &fabric.hosts[0];
+    let networks = host.start_swarm(NetworkConfig { verify_period: None, ..host.config() });
+    networks.ensure_network(host.ingress_spec()).await.unwrap();
+    serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
+    let listener = within(&host.namespace, || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080))).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let program = directory.path().join("docker-proxy");
+    std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
+    let mut holder = Command::new(program).arg("60").stdin(OwnedFd::from(listener)).spawn().unwrap();
+
+    networks.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    let mut conflicts = networks.port_conflicts();
+    assert_eq!(conflicts.borrow().len(), 1);
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    let freed = conflicts.wait_for(|conflicts| conflicts.is_empty());
+    drop(tokio::time::timeout(Duration::from_secs(30), freed).await.unwrap().unwrap());
+    // The actor answers only after it has updated the rules.
+    networks.networks().await.unwrap();
+    let greeting = within(&fabric.hosts[1].namespace, || connect((host.address(), 8080).into()).unwrap().1);
+    assert!(greeting.starts_with("task101"));
 }
