@@ -13,7 +13,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     MountKind, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState,
 };
-use shoal_syntax::label::{REBALANCE, REBOOT_FROM};
+use shoal_syntax::label::{REBALANCE, REBOOT_FROM, SLOTS_ON};
 
 use super::candidate::Candidate;
 use super::filter::first_rejection;
@@ -132,14 +132,15 @@ fn failed_recently(task: &Task, now: Timestamp) -> bool {
     exited_on_its_own(task) && now < backoff::retry_at(task).max(task.status.timestamp + REBALANCE_COOLDOWN)
 }
 
-/// Returns whether the task writes to a named volume or to the host paths of an earlier home, or reads what its slot has
-/// written. That data would be left behind.
+/// Returns whether the task writes to a named volume or to the host paths of an earlier home, reads what its slot has
+/// written, or stays where it ran in Docker. That data would be left behind.
 fn has_data(tables: &Tables, task: &Task) -> bool {
     let writes = task.spec.container.mounts.iter().any(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => !source.is_empty() && !mount.read_only,
         _ => false,
     });
-    writes || !records::needed_by(tables, task).is_empty() || earlier_home(tables, task).is_some()
+    let is_migrated = task.service_labels.contains_key(SLOTS_ON);
+    writes || is_migrated || !records::needed_by(tables, task).is_empty() || earlier_home(tables, task).is_some()
 }
 
 /// Returns the worst-placed task that is worth moving, and the index of its best destination.

@@ -13,7 +13,7 @@ use shoal_proto::model::{
     Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, ServiceSpec, Task,
     TaskReason, TaskSpec, TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
 };
-use shoal_syntax::label::STANDBY;
+use shoal_syntax::label::{self, SLOTS_ON, STANDBY};
 
 use super::candidate::Candidate;
 use super::filter::rejections;
@@ -67,6 +67,7 @@ enum Tie<'a> {
     Binds,
     AnonymousVolumes,
     Home(&'a Home),
+    Migration,
 }
 
 impl<'a> VolumeAffinity<'a> {
@@ -82,7 +83,8 @@ impl<'a> VolumeAffinity<'a> {
             return *Self::blocked(format!("a {} is replacing its data", switch.activity()), "see shoal backup status");
         }
         let has_binds = || home_of_binds(tables, task).or_else(|| node_of_paths(tables, task)).is_some();
-        if held_by.is_none() && !service.spec.has_home() && !has_local_volumes(&task.spec) && !has_binds() {
+        let is_tied = service.spec.has_home() || service.spec.labels.contains_key(SLOTS_ON);
+        if held_by.is_none() && !is_tied && !has_local_volumes(&task.spec) && !has_binds() {
             return Self::Anywhere;
         }
         let search = Search { tables, service, task, policy: wait_policy(tables, service, &task.spec) };
@@ -134,6 +136,9 @@ impl<'a> Search<'a, '_> {
 
     fn find_data(&self) -> Found<'a> {
         let own = self.awaited(records::needed_by(self.tables, self.task));
+        if let Some(found) = self.node_of_migration(&own) {
+            return Ok(Some(found));
+        }
         if !own.is_empty() {
             self.check_together(&own)?;
             if lacks_volume(self.tables, self.task) {
@@ -172,6 +177,22 @@ impl<'a> Search<'a, '_> {
         let mut others = records::slot_data(self.tables, self.task);
         others.retain(|copy| self.tables.node(copy.node).is_some());
         Ok(self.newest(others)?.map(|found| DataNode { is_required: false, ..found }))
+    }
+
+    /// Returns the node on which the slot ran in Docker, until this service has records of its own. Those of an earlier
+    /// service are from before a revert. Only the slot's first task waits for the node.
+    fn node_of_migration(&self, own: &Records) -> Option<DataNode<'a>> {
+        let Self { tables, task, .. } = *self;
+        let prefix = format!("{}=", task.slot);
+        let entries = label::entries(&self.service.spec.labels, SLOTS_ON);
+        let node = tables.node(entries.iter().find_map(|entry| entry.strip_prefix(&prefix))?.parse().ok()?)?;
+        let is_recorded = own.iter().flat_map(|copy| &copy.user).any(|user| user.service == task.service);
+        if is_recorded || home_of_binds(tables, task).is_some() {
+            return None;
+        }
+        let is_first = records::last_started(tables, (task.service, Slot::of(task))).is_none();
+        let is_required = is_first || is_in_maintenance(node);
+        Some(DataNode { is_required, ..DataNode::new(node, Records::new(), Tie::Migration) })
     }
 
     /// Returns the node of the slot's last task, if this one is the first to take its anonymous volumes over.
@@ -482,6 +503,7 @@ impl<'a> DataNode<'a> {
             Tie::Binds => format!("its bind mounts are on {host}"),
             Tie::AnonymousVolumes => format!("its anonymous volumes are on {host}"),
             Tie::Home(_) => format!("its home is {host}"),
+            Tie::Migration => format!("its data from Docker is on {host}"),
         }
     }
 
@@ -515,6 +537,7 @@ impl<'a> DataNode<'a> {
         let copies = advice::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
         let give_up = match self.tie {
             Tie::Home(home) => give_up_home(tables, home),
+            Tie::Migration => format!("to start without that data, remove the label {SLOTS_ON}"),
             Tie::Binds | Tie::AnonymousVolumes => advice::give_up(tables, &self.copies),
         };
         advice::join([Some(safe), copies, Some(give_up)])
@@ -537,7 +560,7 @@ impl<'a> DataNode<'a> {
         }
         let can_move = match self.tie {
             Tie::Home(home) => Group::of(tables, &home.service).is_some_and(|group| group.paths().is_empty()),
-            Tie::AnonymousVolumes => false,
+            Tie::AnonymousVolumes | Tie::Migration => false,
             Tie::Binds => true,
         };
         match rejection {
