@@ -1,0 +1,144 @@
+//! Stores the state of a migration in Shoal's swarm, and keeps two runs from acting at once.
+//!
+//! Each group has a config, with its record as JSON in a label. A label can change without rotating the config.
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use shoal_api::types::{Config, ConfigSpec, RestartPolicyConfig, TaskState};
+use shoal_collections::SortedMap;
+
+use super::fleet::Fleet;
+use super::groups::Group;
+use super::inventory::Inventory;
+use super::step::Phase;
+use crate::error::Error;
+use crate::hosts::{Host, Session};
+use crate::transport::Filters;
+
+const PREFIX: &str = "shoal-migration-";
+const LABEL: &str = "state";
+
+/// The wait covers the end of the session of a client that was just killed.
+const LOCK: &str = "flock -w 5 -E 0 /run/shoal-migrate.lock sh -c 'echo locked; exec cat'; echo busy";
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) group: Group,
+    pub(super) phase: Phase,
+    /// By Docker's ID: how many tasks or containers of a member were ready before the move.
+    pub(super) ready: SortedMap<String, usize>,
+    /// By Docker's ID: a container's restart policy before the move.
+    pub(super) policies: SortedMap<String, RestartPolicyConfig>,
+    /// By host: its Unix time after the final copy from Docker. Empty once a copy back has begun.
+    pub(super) copied_at: SortedMap<String, f64>,
+    /// Why the last move went back. Empty if it did not.
+    pub(super) failure: String,
+    /// The user has moved it back, so it moves again only by name.
+    pub(super) is_reverted: bool,
+    /// `finish` has begun, so there is no way back.
+    pub(super) is_finished: bool,
+}
+
+impl Record {
+    /// Describes a group that is in Docker.
+    pub(super) fn new(group: Group, inventory: &Inventory) -> Self {
+        let mut record = Self::default();
+        for docker in &inventory.services {
+            if group.services.iter().any(|member| member.id == docker.service.id) {
+                let running = docker.tasks.iter().filter(|task| task.state == TaskState::Running);
+                record.ready.insert(docker.service.id.clone(), running.count());
+            }
+        }
+        for container in inventory.hosts.iter().flat_map(|host| &host.containers) {
+            if group.containers.iter().any(|member| member.id == container.id) {
+                let state = &container.state;
+                let is_healthy = state.health.as_ref().is_none_or(|health| health.status != "unhealthy");
+                record
+                    .ready
+                    .insert(container.id.clone(), usize::from(state.running && !state.restarting && is_healthy));
+                record.policies.insert(container.id.clone(), container.host_config.restart_policy.clone());
+            }
+        }
+        Self { group, ..record }
+    }
+
+    /// Not every group's name is valid for a config.
+    fn config_name(&self) -> String {
+        let digest = Sha256::digest(&self.group.name);
+        digest[..8].iter().fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"))
+    }
+
+    /// The caller must hold the lock.
+    pub(super) async fn store(&self, fleet: &Fleet) -> Result<(), Error> {
+        const ACTION: &str = "store the migration's state";
+        let shoal = fleet.shoal()?;
+        let text = serde_json::to_string(self).map_err(|source| Error::Encode { action: ACTION, source })?;
+        let spec = ConfigSpec {
+            name: self.config_name(),
+            labels: [(LABEL.to_owned(), text)].into(),
+            data: b"See `shoal migrate status`.\n".to_vec().into(),
+            templating: None,
+        };
+        let call = match shoal.get(format!("/configs/{}", spec.name), ACTION).fetch::<Config>().await {
+            Ok(Config { id, version, .. }) => {
+                shoal.post(format!("/configs/{id}/update"), ACTION).query("version", version.index.to_string())
+            }
+            Err(Error::Api { status: 404, .. }) => shoal.post("/configs/create", ACTION),
+            Err(error) => return Err(error),
+        };
+        call.json(&spec).done().await
+    }
+
+    pub(super) async fn remove(&self, fleet: &Fleet) -> Result<(), Error> {
+        fleet.shoal()?.delete(format!("/configs/{}", self.config_name()), "remove the migration's state").done().await
+    }
+}
+
+/// Returns the records in the order of their groups' names, or none if Shoal has no swarm yet.
+pub(super) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
+    const ACTION: &str = "read the migration's state";
+    let Some(shoal) = fleet.swarm() else { return Ok(Vec::new()) };
+    let filters = Filters::from([("name".to_owned(), [(PREFIX.to_owned(), true)].into())]);
+    let configs: Vec<Config> = shoal.get("/configs", ACTION).filters(&filters).fetch().await?;
+    let mut records = SortedMap::new();
+    // A stack's configs, which a deployer can create, have an underscore.
+    for Config { spec, .. } in configs.iter().filter(|config| !config.spec.name.contains('_')) {
+        let Some(text) = spec.labels.get(LABEL) else { continue };
+        let invalid = |error: serde_json::Error| Error::InvalidResponse { action: ACTION, source: error.into() };
+        let record: Record = serde_json::from_str(text).map_err(invalid)?;
+        records.insert(record.group.name.clone(), record);
+    }
+    Ok(records.into_values().collect())
+}
+
+/// Returns the records of the groups that have left Docker, or are on their way.
+pub(super) async fn begun(fleet: &Fleet) -> Result<Vec<Record>, Error> {
+    let mut records = load(fleet).await?;
+    records.retain(|record| record.phase != Phase::Docker);
+    Ok(records)
+}
+
+/// Held until it is dropped, or the client ends in any way.
+pub(super) struct Lock {
+    _sessions: Vec<Session>,
+}
+
+/// Locks a file on every host. A run that loses a host's lock has lost that login, and can no longer act there.
+pub(super) async fn lock(fleet: &Fleet) -> Result<Lock, Error> {
+    let hosts: SortedMap<&str, &Host> = fleet.hosts.iter().map(|host| (host.name(), host)).collect();
+    let mut sessions = Vec::new();
+    for (name, host) in hosts {
+        let failed = host.connection.failure("lock the migration");
+        let mut session = host.connection.start(LOCK).await.map_err(failed)?;
+        if session.read_line().await.map_err(failed)? != "locked\n" {
+            return Err(Error::Task {
+                message: format!("another `shoal migrate` is at work on {name}"),
+                hint: "wait for it; if its client is gone, end the process `flock` there that has /run/shoal-migrate.lock, and its child"
+                    .to_owned(),
+            });
+        }
+        sessions.push(session);
+    }
+    Ok(Lock { _sessions: sessions })
+}
