@@ -2,8 +2,10 @@
 //!
 //! `fleet` logs in to the hosts, and `inventory` reads what Docker has. `groups`, `obstacles` and `translate` decide
 //! without I/O, and `plan` shows the result. `start` forms the swarm, and `objects`, `secrets` and `images` fill it.
+//! `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.
 
 mod admission;
+mod cutover;
 mod finish;
 mod fleet;
 mod groups;
@@ -14,15 +16,19 @@ mod obstacles;
 mod plan;
 mod secrets;
 mod settings;
+mod state;
+mod step;
 #[cfg(test)]
 mod tests;
 mod translate;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::duration::PositiveNanoseconds;
 use crate::hosts::{Destination, LocateFlags, SetupFlags, Ssh};
 use crate::transport::ConfigDir;
 use fleet::Fleet;
@@ -33,6 +39,17 @@ pub(crate) enum MigrateCommand {
     Plan(StartArgs),
     /// Install Shoal beside Docker, and move one group at a time, or continue an interrupted move
     Start(StartArgs),
+    /// Show where each group is
+    Status(Target),
+    /// Move groups back to Docker, with what they have written since
+    Revert {
+        #[command(flatten)]
+        ready: ReadyFlags,
+        #[command(flatten)]
+        target: Target,
+        /// The group (default: all)
+        group: Option<String>,
+    },
     /// Leave Docker's swarm, stop dockerd, and give its socket to Shoal
     Finish {
         /// Do not ask for confirmation on a terminal
@@ -49,6 +66,19 @@ pub(crate) struct Target {
     locate: LocateFlags,
     /// A manager of Docker's swarm, or a single Docker host: [USER@]HOST or ssh://[USER@]HOST[:PORT]
     destination: Destination,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ReadyFlags {
+    /// How long a group may take to become ready
+    #[arg(long, value_name = "duration", default_value = "2m")]
+    timeout: PositiveNanoseconds,
+}
+
+impl ReadyFlags {
+    fn timeout(&self) -> Duration {
+        Duration::from_nanos(self.timeout.0.unsigned_abs())
+    }
 }
 
 #[derive(Args, Debug)]
@@ -69,6 +99,8 @@ pub(crate) struct StartArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    ready: ReadyFlags,
+    #[command(flatten)]
     setup: SetupFlags,
     #[command(flatten)]
     target: Target,
@@ -81,8 +113,14 @@ impl MigrateCommand {
         match self {
             Self::Plan(args) => plan::show(&ssh, &args).await?,
             Self::Start(args) => {
-                let (fleet, inventory, _groups) = plan::check_and_form(&ssh, &args).await?;
-                objects::copy(&fleet, &inventory, &args).await?;
+                let (fleet, inventory, groups, _lock) = plan::check_and_form(&ssh, &args).await?;
+                let translator = objects::copy(&fleet, &inventory, &args).await?;
+                let originals = cutover::Originals { inventory: &inventory, translator: &translator };
+                cutover::start(&fleet, originals, &groups, args.group.as_deref(), args.ready.timeout()).await?;
+            }
+            Self::Status(target) => cutover::status(&connect(&target).await?).await?,
+            Self::Revert { ready, target, group } => {
+                cutover::revert(&connect(&target).await?, group.as_deref(), ready.timeout()).await?;
             }
             Self::Finish { yes, target } => finish::finish(&connect(&target).await?, yes).await?,
         }

@@ -9,6 +9,7 @@ use super::groups::{self, Group};
 use super::inventory::Inventory;
 use super::obstacles::Findings;
 use super::settings::SOCKET_MARKER;
+use super::{cutover, state};
 use crate::error::Error;
 use crate::hosts::{Host, confirm};
 use crate::output::console::{note, print_line};
@@ -33,7 +34,36 @@ ln -sfn shoal.sock /var/run/docker.sock
 "#;
 
 pub(super) async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
-    let moved: Vec<Group> = Vec::new();
+    let _lock = state::lock(fleet).await?;
+    let mut records = state::load(fleet).await?;
+    let has_docker = fleet.hosts.iter().any(|host| host.docker.is_some());
+    if records.is_empty() && !has_docker && fleet.swarm().is_some() {
+        return print_line("The move is already finished.");
+    }
+    if !records.iter().any(|record| record.is_finished) {
+        check(fleet).await?;
+        confirm(yes, "Docker's swarm and daemons will stop, and no group can go back. Continue?")?;
+    }
+    for record in &mut records {
+        record.is_finished = true;
+        record.store(fleet).await?;
+    }
+    let outcomes = join_all(fleet.hosts.iter().map(replace_docker)).await;
+    let roots: SortedSet<String> = outcomes.iter().flatten().cloned().collect();
+    Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
+    for record in &records {
+        record.remove(fleet).await?;
+    }
+    let roots: Vec<String> = roots.iter().map(|root| quote(root)).collect();
+    print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
+    print_line("Docker's volumes and images are untouched. To delete them, uninstall Docker and run on each host:")?;
+    print_line(&format!("  rm -r --one-file-system {}", roots.join(" ")))
+}
+
+async fn check(fleet: &Fleet) -> Result<(), Error> {
+    let begun = state::begun(fleet).await?;
+    cutover::check_moved(fleet, &begun).await?;
+    let moved: Vec<Group> = begun.into_iter().map(|record| record.group).collect();
     let inventory = Inventory::read(fleet).await?;
     let left = left_in_docker(&groups::groups(&inventory, &moved), &moved);
     if !left.is_empty() {
@@ -44,15 +74,7 @@ pub(super) async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
     }
     let mut findings = Findings::default();
     findings.warn_of_uncopied_volumes(&inventory, &moved.iter().collect::<Vec<_>>());
-    Error::all(findings.report())?;
-    confirm(yes, "Docker's swarm and daemons will stop, and no group can go back. Continue?")?;
-    let outcomes = join_all(fleet.hosts.iter().map(replace_docker)).await;
-    let roots: SortedSet<String> = outcomes.iter().flatten().cloned().collect();
-    Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
-    let roots: Vec<String> = roots.iter().map(|root| quote(root)).collect();
-    print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
-    print_line("Docker's volumes and images are untouched. To delete them, uninstall Docker and run on each host:")?;
-    print_line(&format!("  rm -r --one-file-system {}", roots.join(" ")))
+    Error::all(findings.report())
 }
 
 /// Names what Docker has beyond the groups that have `moved`, including what was created since they did.

@@ -270,7 +270,7 @@ fn container_member(inventory: &Inventory, host: &DockerHost, container: &Contai
     member
 }
 
-fn volume_names(mounts: &[MountPoint]) -> impl Iterator<Item = &str> {
+pub(super) fn volume_names(mounts: &[MountPoint]) -> impl Iterator<Item = &str> {
     mounts.iter().filter(|mount| mount.kind == "volume").map(|mount| mount.name.as_str())
 }
 

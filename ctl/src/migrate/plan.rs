@@ -9,6 +9,7 @@ use super::fleet::Fleet;
 use super::groups::{self, Group};
 use super::inventory::Inventory;
 use super::settings::{self, Settings};
+use super::state::{self, Lock};
 use super::{StartArgs, admission, obstacles, secrets};
 use crate::error::Error;
 use crate::hosts::{Run, Ssh, Takeover, asks, confirm};
@@ -25,24 +26,27 @@ pub(super) struct Plan<'a> {
     groups: Vec<Group>,
     /// The number of secrets whose values must be read from Docker.
     unread_secrets: usize,
+    /// `None` for a plan that is only shown.
+    lock: Option<Lock>,
 }
 
 pub(super) async fn show(ssh: &Ssh, args: &StartArgs) -> Result<(), Error> {
-    let plan = Plan::check(ssh, args, true).await?;
+    let plan = Plan::check(ssh, args, false).await?;
     let flag = if plan.unread_secrets > 0 { " --copy-secrets" } else { "" };
     print_line(&format!("Nothing is in the way. To move, run `shoal migrate start{flag} {}`.", args.target.destination))
 }
 
 impl<'a> Plan<'a> {
-    /// Prints the plan, and changes nothing. Fails with all obstacles. `may_ask` is whether consent can still be given.
-    pub(super) async fn check(ssh: &'a Ssh, args: &'a StartArgs, may_ask: bool) -> Result<Self, Error> {
+    /// Prints the plan, and changes nothing. Fails with all obstacles. `will_start` is false for `migrate plan`.
+    pub(super) async fn check(ssh: &'a Ssh, args: &'a StartArgs, will_start: bool) -> Result<Self, Error> {
         note("Checking the hosts.");
         let (mut fleet, mut problems) = Fleet::connect_some(ssh, &args.target.destination, &args.target.locate).await?;
         fleet.docker()?;
         problems.extend(fleet.hosts.iter().filter_map(|host| host.docker().err()));
         fleet.hosts.retain(|host| host.docker.is_some());
+        let lock = if will_start { Some(state::lock(&fleet).await?) } else { None };
         let inventory = Inventory::read(&fleet).await?;
-        let begun: Vec<Group> = Vec::new();
+        let begun: Vec<Group> = state::begun(&fleet).await?.into_iter().map(|record| record.group).collect();
         let groups = groups::groups(&inventory, &begun);
         let names: SortedSet<&String> = begun.iter().map(|group| &group.name).collect();
         let mut pending: Vec<&Group> = groups.iter().filter(|group| !names.contains(&group.name)).collect();
@@ -58,7 +62,7 @@ impl<'a> Plan<'a> {
         let missing = secrets::missing(fleet.swarm(), &inventory).await?;
         secrets::check(&inventory, &missing, &args.secret, &mut findings);
         let unread_secrets = missing.iter().filter(|secret| secrets::needs_reading(secret, &args.secret)).count();
-        if unread_secrets > 0 && !args.copy_secrets && !may_ask {
+        if unread_secrets > 0 && !args.copy_secrets && will_start && !asks(args.yes) {
             let fix = "add --copy-secrets, or name their files with --secret NAME=FILE";
             findings.refuse(&counted(unread_secrets, "secret"), "reading them from Docker needs your consent", fix);
         }
@@ -74,13 +78,16 @@ impl<'a> Plan<'a> {
         problems.extend(admission::check(&run.hosts[0], &inventory, &pending, &mut findings).await.err());
         run.problems.extend(problems.into_iter().chain(findings.report()));
         run.report()?;
-        Ok(Self { run, settings, inventory, groups, unread_secrets })
+        Ok(Self { run, settings, inventory, groups, unread_secrets, lock })
     }
 }
 
 /// Checks everything, asks the user, and leaves every host with a shoald that is a node of the new swarm.
-pub(super) async fn check_and_form(ssh: &Ssh, args: &StartArgs) -> Result<(Fleet, Inventory, Vec<Group>), Error> {
-    let Plan { mut run, settings, inventory, groups, unread_secrets } = Plan::check(ssh, args, asks(args.yes)).await?;
+pub(super) async fn check_and_form(
+    ssh: &Ssh,
+    args: &StartArgs,
+) -> Result<(Fleet, Inventory, Vec<Group>, Option<Lock>), Error> {
+    let Plan { mut run, settings, inventory, groups, unread_secrets, lock } = Plan::check(ssh, args, true).await?;
     if unread_secrets > 0 && !args.copy_secrets {
         let count = counted(unread_secrets, "secret");
         confirm(false, &format!("Read {count} from Docker, through this machine's memory, into Shoal?"))?;
@@ -88,7 +95,7 @@ pub(super) async fn check_and_form(ssh: &Ssh, args: &StartArgs) -> Result<(Fleet
     confirm(args.yes, "Continue?")?;
     try_join_all(run.hosts.iter().zip(&settings).map(|(host, settings)| settings.write(host))).await?;
     run.apply(&args.target.locate).await?;
-    Ok((Fleet { hosts: run.hosts }, inventory, groups))
+    Ok((Fleet { hosts: run.hosts }, inventory, groups, lock))
 }
 
 fn takeover(inventory: &Inventory) -> Takeover {

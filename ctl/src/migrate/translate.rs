@@ -97,7 +97,6 @@ impl Translator {
     }
 
     /// Returns the value of `X-Registry-Auth` for a service, if the user has asked for one.
-    #[expect(dead_code, reason = "no group moves yet")]
     pub(super) fn registry_auth(&self, spec: &ServiceSpec) -> Option<&str> {
         let container = spec.task_template.container_spec.as_ref()?;
         self.credentials.get(registry_of(&container.image)).map(String::as_str)
@@ -177,7 +176,6 @@ pub(super) fn constrained_node(constraint: &str) -> Option<&str> {
 }
 
 /// Keeps a job that has completed in Docker from running again, until its task spec changes.
-#[expect(dead_code, reason = "no group moves yet")]
 pub(super) fn completed(spec: &mut ServiceSpec) {
     for label in [STOPPED, COMPLETED] {
         spec.labels.insert(label.to_owned(), "true".to_owned());
