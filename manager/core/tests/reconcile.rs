@@ -47,6 +47,11 @@ fn migrations() {
 }
 
 #[test]
+fn slots_on() {
+    run_script("slots_on.txt");
+}
+
+#[test]
 fn rebalance() {
     run_script("rebalance.txt");
 }

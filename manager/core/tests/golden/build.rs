@@ -268,7 +268,11 @@ impl Fixture {
 
     fn put_service(&mut self, words: &Words<'_>) -> Result<(), String> {
         let before = self.id_of(words.name).ok().and_then(|id| self.pending_state.tables().service(id).cloned());
-        let spec = service_spec(words)?;
+        let mut spec = service_spec(words)?;
+        for (slot, node) in words.all("slot-on").iter().filter_map(|text| text.split_once(':')) {
+            let entry = format!("{slot}={},", self.id_of::<NodeId>(node)?);
+            spec.labels.entry(shoal_syntax::label::SLOTS_ON.to_owned()).or_default().push_str(&entry);
+        }
         let (version, old_version) = match &before {
             Some(before) => (Version(before.spec_version.0 + 1), Some(before.spec_version)),
             None => (Version(1), None),
