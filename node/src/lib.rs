@@ -36,3 +36,4 @@ pub mod settings;
 pub mod simulation;
 pub mod swarm;
 mod systemd;
+pub mod volume_copy;

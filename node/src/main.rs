@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use shoald::settings::{self, Settings};
-use shoald::{admit, cleanup, daemon, doctor, helper_main, logging, simulation};
+use shoald::{admit, cleanup, daemon, doctor, helper_main, logging, simulation, volume_copy};
 
 fn main() -> ExitCode {
     if let Some(outcome) = helper_main::run_if_helper() {
@@ -14,6 +14,7 @@ fn main() -> ExitCode {
     match matches.subcommand() {
         Some((settings::SIMULATE, _)) => return exit_code(simulation::run()),
         Some((settings::ADMIT, _)) => return exit_code(admit::run()),
+        Some((settings::COPY_VOLUMES, _)) => return exit_code(volume_copy::run()),
         Some((settings::MAN, arguments)) => {
             let directory = arguments.get_one::<PathBuf>(settings::MAN_DIRECTORY).cloned().unwrap_or_default();
             return exit_code(settings::write_man_page(&directory));

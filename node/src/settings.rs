@@ -26,7 +26,7 @@ use std::time::Duration;
 pub use api::ApiSettings;
 pub(crate) use api::DEFAULT_SOCKET;
 pub use error::{FileError, SettingsError};
-pub use flags::{ADMIT, CLEANUP, DOCTOR, MAN, MAN_DIRECTORY, SIMULATE, command, write_man_page};
+pub use flags::{ADMIT, CLEANUP, COPY_VOLUMES, DOCTOR, MAN, MAN_DIRECTORY, SIMULATE, command, write_man_page};
 use flags::{FLAGS, Support};
 pub use metrics::MetricsAddress;
 pub use network_defaults::NetworkDefaults;

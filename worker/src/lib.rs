@@ -41,6 +41,7 @@ pub use history::History;
 pub use log_archive::LogRetention;
 pub use moves::{FoundContainer, find_container, find_local_container};
 pub use proxy::{LogVisitor, LogWalk, PROXY_DIRECTORY, ProxyHandle};
+pub use shoal_transfer::{LocalCopy, Pass};
 pub use swarm::{Authority, Connect, SwarmSession, WorkerEvent};
 pub use tunnel::{TUNNEL_DIRECTORY, TUNNEL_PROGRAM, run_tunnel};
 pub use worker::{Worker, WorkerHandle, has_containers};

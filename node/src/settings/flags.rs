@@ -46,6 +46,8 @@ pub const DOCTOR: &str = "doctor";
 pub const SIMULATE: &str = "simulate";
 /// The subcommand with which `shoal migrate` checks specs.
 pub const ADMIT: &str = "admit";
+/// The subcommand with which `shoal migrate` copies volumes.
+pub const COPY_VOLUMES: &str = "copy-volumes";
 /// The subcommand that writes the manual page, for packages.
 pub const MAN: &str = "man";
 /// The argument of [`MAN`].
@@ -72,7 +74,7 @@ pub fn command() -> clap::Command {
     let doctor = clap::Command::new(DOCTOR).about("Check this host and print the results as JSON");
     let directory = clap::Arg::new(MAN_DIRECTORY).required(true).value_parser(clap::value_parser!(PathBuf));
     let man = clap::Command::new(MAN).about("Write the manual page to a directory").arg(directory).hide(true);
-    let command = command.subcommand(clap::Command::new(ADMIT).hide(true));
+    let command = command.subcommands([ADMIT, COPY_VOLUMES].map(|name| clap::Command::new(name).hide(true)));
     command.args(FLAGS.iter().map(argument)).subcommands([cleanup, doctor, simulate, man])
 }
 

@@ -1,0 +1,43 @@
+//! `shoald copy-volumes`, with which `shoal migrate` copies volumes between Docker's and Shoal's directories on one host.
+//!
+//! Each line of stdin asks for one pass, as `[IS_FINAL, [[FROM, TO], ...]]` in JSON. Once it is on disk, a line on stdout
+//! has the Unix time. The process exits as soon as stdin ends, so that the copy of a client that was killed does not continue.
+
+use std::io::{self, BufRead, Read, Write};
+use std::path::PathBuf;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::UNIX_EPOCH;
+
+use shoal_collections::SortedMap;
+use shoal_worker::{LocalCopy, Pass};
+
+/// It has room for the paths of every volume that a node can report.
+const REQUEST_BYTES_MAX: u64 = 32 << 20;
+
+/// Serves requests until stdin ends or a pass fails.
+pub fn run() -> io::Result<()> {
+    let (sender, requests) = sync_channel(1);
+    std::thread::spawn(move || read_requests(&sender));
+    let mut copies = SortedMap::new();
+    for line in requests {
+        let (is_final, trees): (bool, Vec<(PathBuf, PathBuf)>) = serde_json::from_str(&line)?;
+        for (from, to) in trees {
+            let failed = |error| io::Error::other(format!("{}: {}", from.display(), shoal_fs::chain(&error)));
+            let mut copy = copies.remove(&to).map_or_else(|| LocalCopy::open(&from, &to), Ok).map_err(failed)?;
+            copy.pass(if is_final { Pass::Final } else { Pass::Live }).map_err(failed)?;
+            copies.insert(to, copy);
+        }
+        writeln!(io::stdout(), "{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64())?;
+    }
+    Ok(())
+}
+
+fn read_requests(requests: &SyncSender<String>) {
+    loop {
+        let mut line = String::new();
+        let count = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut line).unwrap_or(0);
+        if count == 0 || requests.send(line).is_err() {
+            std::process::exit(0);
+        }
+    }
+}
