@@ -39,7 +39,10 @@ fn admit(swarm: &mut TrialSwarm, kind: &str, request: &[u8]) -> Result<String, B
     let with_data = |kind, spec| ControlRequest::CreateSecretOrConfig { kind, spec: Box::new(spec) };
     let request = match kind {
         "container" => return check_container(request).map(|()| String::new()),
-        "local-network" => return Ok(convert::local_network_spec(decode(request)?).map(|_| String::new())?),
+        "local-network" => {
+            convert::local_network_spec(decode(request)?)?.validate()?;
+            return Ok(String::new());
+        }
         "network" => ControlRequest::CreateNetwork { spec: Box::new(convert::network_spec(decode(request)?)?) },
         "secret" => with_data(SecretOrConfigKind::Secret, convert::secret_spec(decode(request)?)?),
         "config" => with_data(SecretOrConfigKind::Config, convert::config_spec(decode(request)?)?),

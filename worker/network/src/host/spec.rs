@@ -60,6 +60,15 @@ pub struct LocalNetworkRecord {
 }
 
 impl LocalNetworkSpec {
+    /// Validates what does not depend on the host or on its other networks.
+    ///
+    /// # Errors
+    /// Fails if the name, an option or the combination of fields is invalid.
+    pub fn validate(&self) -> Result<(), HostNetworkError> {
+        self.check()?;
+        if self.config_only || self.config_from.is_some() { Ok(()) } else { DriverOptions::parse(self).map(drop) }
+    }
+
     /// Validates the name and the combination of fields.
     pub(super) fn check(&self) -> Result<(), HostNetworkError> {
         let valid_start = self.name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
