@@ -128,7 +128,8 @@ pub(super) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
         let data = if group.volumes.is_empty() { "none".to_owned() } else { data };
         rows.push(vec![group.name.clone(), data, pause(inventory, group), members.join(", ")]);
     }
-    let remark = "A pause also lasts as long as the programs take to start. Change nothing in Docker during the move.";
+    let remark = "A pause also lasts as long as the programs take to start. Change nothing in Docker during the move.\n\
+                  Where dockerd manages iptables, the FORWARD chain gets a rule that accepts Shoal's bridges.";
     format!("\n{}{remark}\n", aligned(&rows))
 }
 

@@ -54,6 +54,24 @@ mv daemon.json.new daemon.json
 if systemctl is-active --quiet shoald.service; then systemctl restart shoald.service; fi
 "#;
 
+/// dockerd makes the host drop forwarded packets, and with br_netfilter even those between two containers on one of Shoal's
+/// bridges. This accepts the bridges' interface group, after the user's own rules, now and at each start of dockerd.
+const ACCEPT_BRIDGES: &str = r#"
+cat >/etc/shoal/accept-bridges.sh <<'END'
+for tables in iptables ip6tables; do
+    $tables -w -S DOCKER-USER >/dev/null 2>&1 || continue
+    for end in src dst; do
+        rule="FORWARD -m devgroup --$end-group 0x5c000000 -j ACCEPT"
+        $tables -w -C $rule 2>/dev/null || $tables -w -A $rule
+    done
+done
+END
+sh -e /etc/shoal/accept-bridges.sh
+mkdir -p /etc/systemd/system/docker.service.d
+printf '[Service]\nExecStartPost=-/bin/sh /etc/shoal/accept-bridges.sh\n' >/etc/systemd/system/docker.service.d/shoal.conf
+systemctl daemon-reload
+"#;
+
 /// The contents of a host's /etc/shoal/daemon.json.
 #[derive(Debug, Default)]
 pub(super) struct Settings(Map<String, Value>);
@@ -107,7 +125,7 @@ impl Settings {
     }
 
     pub(super) async fn write(&self, host: &Host) -> Result<(), Error> {
-        let mut script = format!("mkdir -p /etc/shoal\ntouch {SOCKET_MARKER}\nsync /etc/shoal\n");
+        let mut script = format!("mkdir -p /etc/shoal\ntouch {SOCKET_MARKER}{ACCEPT_BRIDGES}sync -f /etc/shoal\n");
         let mut text = String::new();
         if !is_in_swarm(host) {
             text = self.text();
