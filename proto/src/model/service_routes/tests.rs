@@ -1,3 +1,5 @@
+//! Tests of the syntax of routes and their options, and of which value applies to a route.
+
 use std::time::Duration;
 
 use super::*;
