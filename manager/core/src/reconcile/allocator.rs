@@ -143,12 +143,16 @@ pub(crate) fn port_allocation_error(tables: &Tables, service: &Service) -> Optio
 /// Returns the port number that was previously allocated for the same port config. A number in the dynamic range
 /// that the spec named counts too, as after a migration, which names the numbers that Docker had allocated.
 fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Option<u16> {
-    let mut before = service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
-    let is_same = |config: &PortConfig| {
-        let is_dynamic = config.published_port == 0 || DYNAMIC_PORTS.contains(&config.published_port);
-        is_dynamic && PortConfig { published_port: 0, ..config.clone() } == *requested
+    let before = || service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
+    let was_named = |config: &PortConfig| {
+        DYNAMIC_PORTS.contains(&config.published_port)
+            && PortConfig { published_port: 0, ..config.clone() } == *requested
+            && !service.spec.endpoint.ports.contains(config)
     };
-    before.find(|(config, _)| is_same(config)).map(|(_, port)| port.published_port).filter(|number| *number != 0)
+    let same = before().find(|(config, _)| *config == requested);
+    same.or_else(|| before().find(|(config, _)| was_named(config)))
+        .map(|(_, port)| port.published_port)
+        .filter(|number| *number != 0)
 }
 
 fn free_port(
