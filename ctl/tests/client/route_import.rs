@@ -230,6 +230,19 @@ fn the_entry_points_must_be_known_and_their_middlewares_apply() {
 }
 
 #[test]
+fn a_router_without_entry_points_guards_its_path_on_port_443_too() {
+    let mut services = app("routers.site.rule=Host(`a.test`)
+         routers.site.entrypoints=https
+         routers.admin.rule=Host(`a.test`) && PathPrefix(`/admin`)
+         routers.admin.middlewares=missing");
+    services["app"]["labels"] = json!({"traefik.enable": true});
+    for flags in ["--entrypoint https=443", "--entrypoint https=443 --entrypoint web=80"] {
+        let notes = run(&services, "", flags).notes;
+        assert!(notes.contains("router site: it would get the requests of router admin"), "{flags}: {notes}");
+    }
+}
+
+#[test]
 fn a_running_stack_uses_what_other_stacks_define_and_respects_their_routers() {
     let service = |stack: &str, key: &str, labels: &[(&str, &str)], variables: &[&str]| {
         let mut labels: Value = labels.iter().map(|(key, value)| (format!("traefik.http.{key}"), *value)).collect();

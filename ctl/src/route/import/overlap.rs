@@ -60,7 +60,8 @@ fn problem(router: &Router, all: &[Router]) -> Option<String> {
         return Some("it only redirects to HTTPS, and no HTTPS router of its host is converted".to_owned());
     }
     let rivals = all.iter().filter(|other| {
-        other.name != router.name && other.priority >= router.priority && (router.is_plain || !other.is_plain)
+        let may_guard_https = !other.is_plain || (other.is_on_https_port && other.outcome.is_err());
+        other.name != router.name && other.priority >= router.priority && (router.is_plain || may_guard_https)
     });
     for route in converted.routes.iter().filter(|route| !is_replaced(route, all)) {
         let own = &route.term;

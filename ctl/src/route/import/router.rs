@@ -17,6 +17,8 @@ pub(super) struct Router {
     pub(super) terms: Vec<Term>,
     /// Whether it gets only HTTP requests.
     pub(super) is_plain: bool,
+    /// Whether it has the entry point of port 443. The TLS of one that `--entrypoint` names is not known.
+    pub(super) is_on_https_port: bool,
     pub(super) priority: i64,
     pub(super) outcome: Result<Converted, String>,
 }
@@ -40,6 +42,7 @@ pub(super) fn routers(config: &Config) -> Vec<Router> {
             is_reported: definition.owner.is_none_or(|index| config.services[index].is_own),
             terms: Vec::new(),
             is_plain: false,
+            is_on_https_port: false,
             priority: priority.unwrap_or(rule.len() as i64),
             outcome: Ok(Converted::default()),
         };
@@ -109,12 +112,13 @@ impl Router {
                 matches!(address.strip_suffix(port), Some(":" | "0.0.0.0:" | "[::]:"))
             })
         };
+        self.is_on_https_port = on_port("443").is_some();
         match (on_port("443"), on_port("80")) {
             (Some(entry), _) if has_tls(settings, "tls") || has_tls(entry, "http.tls") => Ok((entry.clone(), true)),
             (Some(entry), None) if is_named => Ok((entry.clone(), true)),
             (_, Some(entry)) if !has_tls(settings, "tls") && !has_tls(entry, "http.tls") => Ok((entry.clone(), false)),
             _ => {
-                if entries.iter().all(|entry| entry.contains_key("address")) {
+                if !self.is_on_https_port && entries.iter().all(|entry| entry.contains_key("address")) {
                     self.terms.clear();
                 }
                 let names = names.join(",");
