@@ -150,6 +150,11 @@ fn a_router_that_is_left_out_takes_the_routes_that_would_serve_its_path_with_it(
         ("routers.admin.middlewares=m\nmiddlewares.m.headers.allowedHosts=b.test", "allowedhosts"),
         ("routers.admin.middlewares=m\nmiddlewares.m.forwardauth.address=https://login.test/", "of the swarm"),
         ("routers.admin.middlewares=m\nmiddlewares.m.stripprefix.prefixes=/admin/x", "not the router's path"),
+        ("routers.admin.middlewares[0]=lan@file", "middlewares[0]"),
+        (
+            "routers.admin.middlewares=a_b\nmiddlewares.a_b.basicauth.users=ann\nmiddlewares.a-b.basicauth.users=bob",
+            "same secret",
+        ),
         ("routers.admin.tls.options=mutual@file", "clientauth"),
         ("routers.admin.entrypoints=unheard-of", "entry point"),
         ("routers.admin.parentRefs=gate", "parentrefs"),

@@ -213,12 +213,13 @@ pub(super) fn list(value: Option<&String>) -> Vec<String> {
 }
 
 /// Fails if a setting is not in `known`, which is separated by spaces. A known key includes those below it.
+/// Only a list of objects can have indexes, because a list of texts is read from its own key.
 pub(super) fn check_known(settings: &Settings, known: &str) -> Result<(), String> {
     let is_known = |key: &str| {
         known
             .split(' ')
             .filter_map(|it| key.strip_prefix(it))
-            .any(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+            .any(|rest| rest.is_empty() || rest.starts_with('.') || (rest.starts_with('[') && rest.contains("].")))
     };
     match settings.iter().find(|(key, value)| !is_known(key) || value.contains("{{")) {
         Some((key, _)) if is_known(key) => Err(format!("{key} has a template: write its value")),

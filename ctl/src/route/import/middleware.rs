@@ -55,7 +55,7 @@ impl Route {
             }
             "basicauth" => {
                 known("users usersfile realm removeheader")?;
-                self.basic_auth(name, &own)
+                self.basic_auth(name, &own, config)
             }
             "buffering" => {
                 known(
@@ -126,9 +126,17 @@ impl Route {
         Ok(())
     }
 
-    fn basic_auth(&mut self, name: &str, own: &Settings) -> Result<(), String> {
+    fn basic_auth(&mut self, name: &str, own: &Settings, config: &Config) -> Result<(), String> {
+        let secret = secret_name(name);
+        for ((_, other), definition) in &config.definitions {
+            let users = section(&definition.settings, "basicauth.");
+            if !users.is_empty() && users != *own && secret_name(other) == secret {
+                return Err(format!(
+                    "the users of another middleware would have the same secret, {secret}: rename one"
+                ));
+            }
+        }
         let name = name.split('@').next().unwrap_or(name).to_lowercase();
-        let secret = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-") + "-users";
         let is_bcrypt = list(own.get("users")).iter().all(|user| user.contains(":$2"));
         let hashes = if is_bcrypt { "They must have bcrypt hashes" } else { "Their hashes are not bcrypt" };
         self.note(&format!("Write the users of {name} to {secret}.htpasswd. {hashes}: use `htpasswd -nB USER`."));
@@ -218,6 +226,11 @@ impl Route {
                      forcestsheader sslproxyheaders hostsproxyheaders";
         check_known(&own, known)
     }
+}
+
+fn secret_name(middleware: &str) -> String {
+    let name = middleware.split('@').next().unwrap_or(middleware).to_lowercase();
+    name.replace(|character: char| !character.is_ascii_alphanumeric(), "-") + "-users"
 }
 
 const PATTERN: &str = "Shoal has no patterns, and only ^PREFIX(.*) with OTHER${1} for a whole route is converted";
