@@ -136,6 +136,13 @@ impl ImportArgs {
             let mounts = format!("{}{}", service.body["volumes"], service.body["configs"]);
             is_complete &= has_static_file || !(mounts.contains("/traefik.y") || mounts.contains("/traefik.toml"));
             notes.push(format!("Routes need ports 80 and 443: remove service {} when you deploy them.", service.name));
+            if service.has_bound_port() {
+                notes.push(format!(
+                    "WARNING: service {} publishes its port on one address, but routes answer on every address: \
+                     restrict them with shoal.route.allow.",
+                    service.name
+                ));
+            }
         }
         if !is_complete && self.entrypoint.is_empty() {
             return Err(Error::usage(

@@ -248,6 +248,21 @@ fn a_router_without_entry_points_guards_its_path_on_port_443_too() {
 }
 
 #[test]
+fn a_traefik_that_listens_on_one_address_causes_a_warning() {
+    let mut services = app("routers.site.rule=Host(`a.test`)");
+    for (port, is_bound) in [
+        (json!("10.0.0.1:443:443"), true),
+        (json!({"host_ip": "127.0.0.1", "published": 80, "target": 80}), true),
+        (json!("0.0.0.0:80:80"), false),
+        (json!("127.0.0.1:8080:8080"), false),
+    ] {
+        services["edge"] = json!({"image": "traefik:3", "ports": [port]});
+        let notes = run(&services, ENTRY_POINTS, "--traefik static.yml").notes;
+        assert_eq!(notes.contains("routes answer on every address"), is_bound, "{port}: {notes}");
+    }
+}
+
+#[test]
 fn a_running_stack_uses_what_other_stacks_define_and_respects_their_routers() {
     let service = |stack: &str, key: &str, labels: &[(&str, &str)], variables: &[&str]| {
         let mut labels: Value = labels.iter().map(|(key, value)| (format!("traefik.http.{key}"), *value)).collect();

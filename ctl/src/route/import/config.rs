@@ -61,6 +61,16 @@ impl Service {
         image.split([':', '@']).next() == Some("traefik") || !self.statics().is_empty()
     }
 
+    /// Returns whether it publishes port 80 or 443 on a single address.
+    pub(super) fn has_bound_port(&self) -> bool {
+        self.body["ports"].as_array().into_iter().flatten().any(|port| {
+            let address = port.as_str().map_or(port["host_ip"].as_str(), |text| text.rsplitn(3, ':').nth(2));
+            let target = texts(port.get("target").unwrap_or(port)).concat();
+            let is_http = matches!(target.trim_end_matches("/tcp").rsplit(':').next(), Some("80" | "443"));
+            is_http && address.is_some_and(|address| !matches!(address, "" | "0.0.0.0" | "::" | "[::]"))
+        })
+    }
+
     pub(super) fn is_named(&self, host: &str) -> bool {
         let networks = self.body["networks"].as_object().into_iter().flatten();
         let mut aliases = networks.flat_map(|(_, network)| texts(&network["aliases"]));
