@@ -1,7 +1,7 @@
 //! Validation of HTTP routes, of the swarm's defaults for them, and of the proxy's settings.
 
 use shoal_proto::model::{
-    ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec,
+    ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec, STACK_LABEL,
     SecretOrConfigKind, Service, ServiceRoutes, ServiceSpec,
 };
 use shoal_syntax::label::{self, ACME_CA, ACME_DIRECTORY, ACME_EMAIL, LabelError};
@@ -171,6 +171,10 @@ pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<L
     }
     if let Some(name) = defaults.get(label::ROUTE_ERROR_PAGE).filter(|name| *name != "off") {
         match tables.secret_or_config_named(SecretOrConfigKind::Config, name) {
+            Some(page) if page.spec.labels.contains_key(STACK_LABEL) => {
+                let fix = "a stack's deployers could put scripts on every host: create the config outside any stack";
+                problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, fix));
+            }
             Some(page) => check_content(&page.spec, Content::ErrorPage, &mut problems),
             None => problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, "create that config first")),
         }

@@ -131,6 +131,8 @@ fn defaults_reach_every_route_and_survive_a_restart() {
     assert_refused(configure(&mut host, "shoal.route.max-body=much"), "a size");
     assert_refused(configure(&mut host, "shoal.route.basic-auth=staff"), "the swarm has defaults");
     assert_refused(configure(&mut host, "shoal.route.error-page=page"), "create that config");
+    put_config(&mut host, "shop_page", "sorry", IN_SHOP).unwrap();
+    assert_refused(configure(&mut host, "shoal.route.error-page=shop_page"), "outside any stack");
     put_config(&mut host, "page", "sorry", "").unwrap();
     configure(&mut host, "shoal.route.max-body=9 shoal.route.error-page=page").unwrap();
     assert_refused(remove_config(&mut host, "page"), "routes of the swarm");
