@@ -157,6 +157,10 @@ fn settings_record(tables: &Tables) -> ProxySettings {
 /// Returns a record with the options and what they name. The proxy fails closed if any of that is missing.
 fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes) -> ServiceRecord {
     let mut record = routes.record(routes.routes.iter().any(|route| tables.host_pause(&route.host).is_some()));
+    if !record.overrides.is_empty() {
+        // A trusted address can state the one client that an older proxy allows, so that also needs a user, and has none.
+        Arc::make_mut(&mut record.spec).basic_auth = Some(String::new());
+    }
     for (content, name) in named_contents(routes) {
         let Some(object) = named_object(tables, service, content.kind(), name) else { continue };
         let data = object.spec.data.reveal();

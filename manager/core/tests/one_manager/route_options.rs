@@ -170,6 +170,8 @@ fn a_pause_outlasts_a_deploy_but_not_a_change_of_the_hosts_stack() {
     pause(&mut host, "a.com", 30, "Back soon").unwrap();
     assert!(is_paused(&host, "a.com"));
     assert!(!record(&host, "web").spec.allow.is_empty(), "an older proxy would serve it");
+    let closed = record(&host, "web");
+    assert!(closed.spec.basic_auth.is_some() && closed.users.reveal().is_empty());
     remove(&mut host, "web");
     create(&mut host, "web", "http://a.com:80").unwrap();
     assert!(!is_paused(&host, "a.com"));
