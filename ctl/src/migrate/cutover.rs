@@ -23,6 +23,7 @@ use crate::error::Error;
 use crate::output::console::{note, print, print_line};
 use crate::output::table::aligned;
 use driver::Driver;
+use members::Members;
 
 const NO_MIGRATION: &str = "no migration is in progress: it has not begun, or it is finished";
 
@@ -126,6 +127,13 @@ pub(super) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), E
             return Err(Error::Task {
                 message: format!("the move of group {} was interrupted", record.group.name),
                 hint: "run `shoal migrate start DESTINATION` again".to_owned(),
+            });
+        }
+        let docker = Members::read(fleet, System::Docker, &record.group).await?;
+        if let Some(name) = docker.enabled().or_else(|| docker.busy()) {
+            return Err(Error::Task {
+                message: format!("{name} was started in Docker after group {} had moved", record.group.name),
+                hint: "remove it there, and deploy the change to Shoal".to_owned(),
             });
         }
         volumes::check_unwritten(fleet, record).await?;

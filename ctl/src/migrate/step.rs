@@ -64,6 +64,8 @@ pub(super) struct Seen {
     pub(super) shoal: Side,
     /// Someone has changed a member in Docker.
     pub(super) is_changed: bool,
+    /// Docker no longer has a member, as after `docker system prune`, so the group cannot go back.
+    pub(super) is_removed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +87,7 @@ pub(super) enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Conflict {
     Changed,
+    Removed,
     /// Shoal has a service or a container with a member's name.
     NameTaken,
     Stranger(System),
@@ -95,7 +98,7 @@ pub(super) enum Conflict {
 /// `last` is the step that this run has just completed.
 pub(super) fn next(phase: Phase, goal: System, last: Option<Step>, seen: &Seen) -> Step {
     use System::{Docker, Shoal};
-    let Seen { docker, shoal, is_changed } = *seen;
+    let Seen { docker, shoal, is_changed, is_removed } = *seen;
     let stranger = [(Docker, docker), (Shoal, shoal)].into_iter().find(|(_, side)| side.has_stranger);
     let stranger = stranger.map(|(system, _)| Step::Refuse(Conflict::Stranger(system)));
     let then = |step: Step, phase: Phase| if last == Some(step) { Step::Enter(phase) } else { step };
@@ -117,8 +120,9 @@ pub(super) fn next(phase: Phase, goal: System, last: Option<Step>, seen: &Seen) 
         (Phase::Starting | Phase::Shoal | Phase::Returning, _) if docker.is_enabled || docker.is_busy => {
             stranger.unwrap_or(Step::Refuse(Conflict::RunsInDocker))
         }
+        (Phase::Starting | Phase::Shoal | Phase::Returning, Docker) if is_removed => Step::Refuse(Conflict::Removed),
         (Phase::Starting, Docker) => Step::Enter(Phase::Returning),
-        (Phase::Starting, Shoal) if is_changed => Step::Refuse(Conflict::Changed),
+        (Phase::Starting, Shoal) if is_changed && !is_removed => Step::Refuse(Conflict::Changed),
         (Phase::Starting, Shoal) => match last {
             Some(Step::Start(Shoal) | Step::AwaitReady(Shoal)) if shoal.is_ready => Step::Enter(Phase::Shoal),
             Some(Step::Start(Shoal) | Step::AwaitReady(Shoal)) => Step::AwaitReady(Shoal),

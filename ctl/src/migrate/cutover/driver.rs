@@ -110,7 +110,9 @@ impl<'a> Driver<'a> {
         }
         let view = self.view().await?;
         let [docker, shoal] = [0, 1].map(|side| view.members[side].side(view.unready[side].is_none()));
-        let seen = Seen { docker, shoal, is_changed: view.members[0].changed(&self.record).is_some() };
+        let is_changed = view.members[0].changed(&self.record).is_some();
+        let is_removed = view.members[0].removed(&self.record.group).is_some();
+        let seen = Seen { docker, shoal, is_changed, is_removed };
         let step = step::next(self.record.phase, goal, self.last, &seen);
         if self.current.is_none_or(|(current, _)| current != step) {
             self.current = Some((step, Instant::now()));
@@ -228,6 +230,11 @@ impl<'a> Driver<'a> {
                 docker.changed(&self.record),
                 "was changed in Docker during the move",
                 "stop whatever deploys or scales there, and run the command again",
+            ),
+            Conflict::Removed => (
+                docker.removed(&self.record.group),
+                "was removed from Docker, so the group cannot go back",
+                "keep it in Shoal",
             ),
             Conflict::NameTaken => (shoal.any(), "already exists in Shoal", "remove it there"),
             Conflict::Stranger(System::Docker) => {

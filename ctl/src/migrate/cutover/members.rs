@@ -156,6 +156,14 @@ impl Members {
         self.containers.iter().find(|it| it.host == host && it.name() == name)
     }
 
+    /// Names a member that Docker no longer has.
+    pub(super) fn removed(&self, group: &Group) -> Option<String> {
+        let service = group.services.iter().find(|member| self.services.iter().all(|it| it.service.id != member.id));
+        let container =
+            group.containers.iter().find(|member| self.containers.iter().all(|it| it.container.id != member.id));
+        service.map(|it| format!("service {}", it.name)).or(container.map(|it| format!("container {}", it.name)))
+    }
+
     /// Names a member of Docker's that someone else has changed or removed.
     pub(super) fn changed(&self, record: &Record) -> Option<String> {
         for member in &record.group.services {

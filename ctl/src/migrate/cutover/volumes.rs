@@ -107,7 +107,7 @@ pub(super) async fn check_unwritten(fleet: &Fleet, record: &Record) -> Result<()
         let host = fleet.host(host)?;
         let Some(volume) = inspect(host, System::Docker, name).await?.filter(has_data) else { continue };
         let path = quote(&volume.mountpoint);
-        let script = format!("find {path} -mindepth 1 -newermt @{time} -newerct @{time} -print -quit");
+        let script = format!("find {path} -mindepth 1 -newerct @{time} -print -quit");
         let found = host.connection.run("examine Docker's volume", &script).await?;
         if !found.is_empty() {
             return Err(Error::Task {

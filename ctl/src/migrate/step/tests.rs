@@ -19,6 +19,7 @@ struct World {
     systems: [Model; 2],
     acknowledged: u32,
     is_changed: bool,
+    is_removed: bool,
     /// This step fails, after it has done half of its work.
     failing: Option<Step>,
 }
@@ -38,7 +39,7 @@ impl World {
             is_ready: it.running == [true; 2],
             has_stranger: false,
         });
-        Seen { docker, shoal, is_changed: self.is_changed }
+        Seen { docker, shoal, is_changed: self.is_changed, is_removed: self.is_removed }
     }
 
     /// An enabled member may start at any time, as it does after a reboot.
@@ -167,6 +168,14 @@ fn a_group_goes_back_if_a_step_fails() {
 fn a_change_in_docker_stops_the_move() {
     for state in interruptions(&World::new(), Shoal).into_iter().filter(|state| state.phase != Phase::Shoal) {
         end(&World { is_changed: true, ..state }, Shoal).assert_serves_in(Docker);
+    }
+}
+
+#[test]
+fn a_group_that_docker_no_longer_has_stays_in_shoal() {
+    let states = interruptions(&end(&World::new(), Shoal), Docker);
+    for state in states.into_iter().filter(|state| matches!(state.phase, Phase::Shoal | Phase::Returning)) {
+        end(&World { is_changed: true, is_removed: true, ..state }, Docker).assert_serves_in(Shoal);
     }
 }
 
