@@ -113,14 +113,17 @@ impl MigrateCommand {
         match self {
             Self::Plan(args) => plan::show(&ssh, &args).await?,
             Self::Start(args) => {
-                let (fleet, inventory, groups, _lock) = plan::check_and_form(&ssh, &args).await?;
+                let (fleet, inventory, groups, lock) = plan::check_and_form(&ssh, &args).await?;
                 let translator = objects::copy(&fleet, &inventory, &args).await?;
                 let originals = cutover::Originals { inventory: &inventory, translator: &translator };
-                cutover::start(&fleet, originals, &groups, args.group.as_deref(), args.ready.timeout()).await?;
+                let moving = cutover::start(&fleet, originals, &groups, args.group.as_deref(), args.ready.timeout());
+                lock.hold(Box::pin(moving)).await?;
             }
             Self::Status(target) => cutover::status(&connect(&target).await?).await?,
             Self::Revert { ready, target, group } => {
-                cutover::revert(&connect(&target).await?, group.as_deref(), ready.timeout()).await?;
+                let fleet = connect(&target).await?;
+                let lock = state::lock(&fleet).await?;
+                lock.hold(Box::pin(cutover::revert(&fleet, group.as_deref(), ready.timeout()))).await?;
             }
             Self::Finish { yes, target } => finish::finish(&connect(&target).await?, yes).await?,
         }

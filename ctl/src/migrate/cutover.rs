@@ -78,7 +78,6 @@ pub(super) async fn start(
 
 /// Moves every group back to Docker, or `only` that one.
 pub(super) async fn revert(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> Result<(), Error> {
-    let _lock = state::lock(fleet).await?;
     let stored = state::load(fleet).await?;
     check_unfinished(&stored)?;
     if stored.is_empty() {

@@ -9,7 +9,8 @@ use super::fleet::Fleet;
 use super::groups::{self, Group};
 use super::inventory::Inventory;
 use super::settings::{self, Settings};
-use super::state::{self, Lock};
+use super::state::{self, Lock, Record};
+use super::step::Phase;
 use super::{StartArgs, admission, obstacles, secrets};
 use crate::error::Error;
 use crate::hosts::{Run, Ssh, Takeover, asks, confirm};
@@ -26,8 +27,8 @@ pub(super) struct Plan<'a> {
     groups: Vec<Group>,
     /// The number of secrets whose values must be read from Docker.
     unread_secrets: usize,
-    /// `None` for a plan that is only shown.
-    lock: Option<Lock>,
+    /// Locks no host if the plan is only shown.
+    lock: Lock,
 }
 
 pub(super) async fn show(ssh: &Ssh, args: &StartArgs) -> Result<(), Error> {
@@ -44,9 +45,16 @@ impl<'a> Plan<'a> {
         fleet.docker()?;
         problems.extend(fleet.hosts.iter().filter_map(|host| host.docker().err()));
         fleet.hosts.retain(|host| host.docker.is_some());
-        let lock = if will_start { Some(state::lock(&fleet).await?) } else { None };
+        let lock = if will_start { state::lock(&fleet).await? } else { Lock::default() };
         let inventory = Inventory::read(&fleet).await?;
-        let begun: Vec<Group> = state::begun(&fleet).await?.into_iter().map(|record| record.group).collect();
+        let mut begun = Vec::new();
+        for Record { group, phase, .. } in state::begun(&fleet).await? {
+            if phase != Phase::Shoal {
+                let name = &group.name;
+                note(&format!("WARNING: group {name} may be down; if others are in the way, add --group {name}"));
+            }
+            begun.push(group);
+        }
         let groups = groups::groups(&inventory, &begun);
         let names: SortedSet<&String> = begun.iter().map(|group| &group.name).collect();
         let mut pending: Vec<&Group> = groups.iter().filter(|group| !names.contains(&group.name)).collect();
@@ -83,10 +91,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Checks everything, asks the user, and leaves every host with a shoald that is a node of the new swarm.
-pub(super) async fn check_and_form(
-    ssh: &Ssh,
-    args: &StartArgs,
-) -> Result<(Fleet, Inventory, Vec<Group>, Option<Lock>), Error> {
+pub(super) async fn check_and_form(ssh: &Ssh, args: &StartArgs) -> Result<(Fleet, Inventory, Vec<Group>, Lock), Error> {
     let Plan { mut run, settings, inventory, groups, unread_secrets, lock } = Plan::check(ssh, args, true).await?;
     if unread_secrets > 0 && !args.copy_secrets {
         let count = counted(unread_secrets, "secret");

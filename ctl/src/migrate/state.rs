@@ -2,6 +2,7 @@
 //!
 //! Each group has a config, with its record as JSON in a label. A label can change without rotating the config.
 
+use futures_util::future::{LocalBoxFuture, select_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Config, ConfigSpec, RestartPolicyConfig, TaskState};
@@ -95,10 +96,10 @@ impl Record {
     }
 }
 
-/// Returns the records in the order of their groups' names, or none if Shoal has no swarm yet.
+/// Returns the records in the order of their groups' names.
 pub(super) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     const ACTION: &str = "read the migration's state";
-    let Some(shoal) = fleet.swarm() else { return Ok(Vec::new()) };
+    let shoal = fleet.shoal()?;
     let filters = Filters::from([("name".to_owned(), [(PREFIX.to_owned(), true)].into())]);
     let configs: Vec<Config> = shoal.get("/configs", ACTION).filters(&filters).fetch().await?;
     let mut records = SortedMap::new();
@@ -112,19 +113,35 @@ pub(super) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     Ok(records.into_values().collect())
 }
 
-/// Returns the records of the groups that have left Docker, or are on their way.
+/// Returns the records of the groups that have left Docker, or are on their way. Without a swarm, there are none.
 pub(super) async fn begun(fleet: &Fleet) -> Result<Vec<Record>, Error> {
-    let mut records = load(fleet).await?;
+    let mut records = if fleet.swarm().is_some() { load(fleet).await? } else { Vec::new() };
     records.retain(|record| record.phase != Phase::Docker);
     Ok(records)
 }
 
 /// Held until it is dropped, or the client ends in any way.
+#[derive(Default)]
 pub(super) struct Lock {
-    _sessions: Vec<Session>,
+    sessions: Vec<Session>,
 }
 
-/// Locks a file on every host. A run that loses a host's lock has lost that login, and can no longer act there.
+impl Lock {
+    /// Ends the work if a host's lock is lost. `ssh` would log in again for the next session, and go on without it.
+    pub(super) async fn hold(mut self, work: LocalBoxFuture<'_, Result<(), Error>>) -> Result<(), Error> {
+        let ends = self.sessions.iter_mut().map(|session| Box::pin(session.read_line()));
+        tokio::select! {
+            biased;
+            _ = select_all(ends) => Err(Error::Task {
+                message: "the connection to a host was lost, and a group may be down".to_owned(),
+                hint: "run the same command again".to_owned(),
+            }),
+            outcome = work => outcome,
+        }
+    }
+}
+
+/// Locks a file on every host.
 pub(super) async fn lock(fleet: &Fleet) -> Result<Lock, Error> {
     let hosts: SortedMap<&str, &Host> = fleet.hosts.iter().map(|host| (host.name(), host)).collect();
     let mut sessions = Vec::new();
@@ -140,5 +157,5 @@ pub(super) async fn lock(fleet: &Fleet) -> Result<Lock, Error> {
         }
         sessions.push(session);
     }
-    Ok(Lock { _sessions: sessions })
+    Ok(Lock { sessions })
 }
