@@ -5,7 +5,7 @@
 //! name or members, but it loses the tasks, from which slots and volumes are known.
 
 use serde::{Deserialize, Serialize};
-use shoal_api::types::{ContainerInspect, MountPoint, MountType, RestartCondition, StringMap, TaskState, Volume};
+use shoal_api::types::{ContainerInspect, MountPoint, MountType, RestartCondition, TaskState, Volume};
 use shoal_collections::{SortedMap, SortedSet};
 
 use super::inventory::{DockerHost, DockerService, Inventory};
@@ -51,27 +51,17 @@ pub(super) struct GroupContainer {
 pub(super) struct GroupVolume {
     pub(super) host: String,
     pub(super) name: String,
-    pub(super) driver: String,
-    pub(super) options: StringMap,
-    pub(super) labels: StringMap,
-    /// Docker's directory. `None` for a share, a device or a plugin's volume, which needs no copy.
-    pub(super) path: Option<String>,
+    /// 0 for a share, a device or a plugin's volume, which needs no copy.
     pub(super) bytes: u64,
 }
 
 impl GroupVolume {
     fn new(host: &DockerHost, volume: &Volume) -> Self {
-        let options = volume.options.clone().unwrap_or_default();
-        let has_data = volume.driver == "local" && !options.contains_key("device");
         let bytes = volume.usage_data.as_ref().and_then(|usage| u64::try_from(usage.size).ok());
         Self {
             host: host.name.clone(),
             name: volume.name.clone(),
-            driver: volume.driver.clone(),
-            options,
-            labels: volume.labels.clone(),
-            path: has_data.then(|| volume.mountpoint.clone()),
-            bytes: if has_data { bytes.unwrap_or(0) } else { 0 },
+            bytes: if has_data(volume) { bytes.unwrap_or(0) } else { 0 },
         }
     }
 }
@@ -272,6 +262,11 @@ fn container_member(inventory: &Inventory, host: &DockerHost, container: &Contai
 
 pub(super) fn volume_names(mounts: &[MountPoint]) -> impl Iterator<Item = &str> {
     mounts.iter().filter(|mount| mount.kind == "volume").map(|mount| mount.name.as_str())
+}
+
+/// Returns whether the volume's data is in the daemon's own directory.
+pub(super) fn has_data(volume: &Volume) -> bool {
+    volume.driver == "local" && !volume.options.as_ref().is_some_and(|options| options.contains_key("device"))
 }
 
 pub(super) fn is_anonymous(volume: &str) -> bool {

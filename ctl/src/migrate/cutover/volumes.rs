@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::hosts::{Host, Session};
 use crate::limits::{LIVE_COPIES_MAX, SHORT_COPY};
 use crate::migrate::fleet::Fleet;
-use crate::migrate::groups::{Group, GroupVolume};
+use crate::migrate::groups::{Group, GroupVolume, has_data};
 use crate::migrate::state::Record;
 use crate::migrate::step::System;
 use crate::output::console::note;
@@ -94,10 +94,6 @@ impl HostCopier {
 
 async fn inspect(host: &Host, system: System, name: &str) -> Result<Option<Volume>, Error> {
     optional(daemon(host, system)?.get(format!("/volumes/{name}"), "inspect a volume").fetch().await)
-}
-
-fn has_data(volume: &Volume) -> bool {
-    volume.driver == "local" && !volume.options.as_ref().is_some_and(|options| options.contains_key("device"))
 }
 
 /// Fails if something has written to Docker's copy of a volume since the move, as a cron job's `docker run --rm` may.
