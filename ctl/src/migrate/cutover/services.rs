@@ -234,8 +234,19 @@ async fn place_slots(docker: &Client, service: &Service, member: &GroupService) 
             tasks.retain(|task| task.desired_state <= TaskState::Running && !task.node_id.is_empty());
             Ok(tasks.len() as u64 >= slot)
         };
-        let goal = format!("Docker places {}.{slot} on {host}, for which its other nodes stay paused", member.name);
-        wait_until(&goal, is_placed).await?;
+        if let Err(error) = wait_until("the task is placed", is_placed).await {
+            // The waiting task would start on an empty volume once another node is active.
+            let stop_again = |spec: &mut Value| {
+                enable_in_docker(spec, Some(wanted));
+                stop_in_docker(spec);
+            };
+            edit(docker, &format!("/services/{}", service.id), None, &stop_again).await?;
+            pause_others(docker, None).await?;
+            return Err(Error::Task {
+                message: format!("Docker does not place {}.{slot} on {host}, which has its data: {error}", member.name),
+                hint: format!("make {host} active in Docker and fit for that task, and run the command again"),
+            });
+        }
     }
     Ok(())
 }
