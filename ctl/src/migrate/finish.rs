@@ -9,7 +9,7 @@ use super::groups::{self, Group};
 use super::inventory::Inventory;
 use super::obstacles::Findings;
 use super::settings::SOCKET_MARKER;
-use super::{cutover, state};
+use super::{cutover, objects, secrets, state};
 use crate::error::Error;
 use crate::hosts::{Host, confirm};
 use crate::output::console::{note, print_line};
@@ -31,6 +31,7 @@ fi
 echo host >"$marker"
 sync "$marker"
 ln -sfn shoal.sock /var/run/docker.sock
+rm -f /etc/systemd/system/docker.service.d/shoal.conf /etc/shoal/accept-bridges.sh
 "#;
 
 pub(super) async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
@@ -49,15 +50,17 @@ pub(super) async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
         record.store(fleet).await?;
     }
     let outcomes = join_all(fleet.hosts.iter().map(replace_docker)).await;
-    let roots: SortedSet<String> = outcomes.iter().flatten().cloned().collect();
+    let roots: Vec<String> = outcomes.iter().flatten().cloned().collect();
     Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
     for record in &records {
         record.remove(fleet).await?;
     }
-    let roots: Vec<String> = roots.iter().map(|root| quote(root)).collect();
     print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
-    print_line("Docker's volumes and images are untouched. To delete them, uninstall Docker and run on each host:")?;
-    print_line(&format!("  rm -r --one-file-system {}", roots.join(" ")))
+    print_line("Docker's volumes are untouched. When you no longer need them, delete them with:")?;
+    for (host, root) in fleet.hosts.iter().zip(roots) {
+        print_line(&format!("  on {}: rm -r --one-file-system {}", host.name(), quote(&format!("{root}/volumes"))))?;
+    }
+    Ok(())
 }
 
 async fn check(fleet: &Fleet) -> Result<(), Error> {
@@ -65,7 +68,13 @@ async fn check(fleet: &Fleet) -> Result<(), Error> {
     cutover::check_moved(fleet, &begun).await?;
     let moved: Vec<Group> = begun.into_iter().map(|record| record.group).collect();
     let inventory = Inventory::read(fleet).await?;
-    let left = left_in_docker(&groups::groups(&inventory, &moved), &moved);
+    let mut left = left_in_docker(&groups::groups(&inventory, &moved), &moved);
+    fleet.hosts.iter().try_for_each(|host| host.shoal().map(drop))?;
+    let uncopied = secrets::missing(fleet.swarm(), &inventory).await?;
+    left.extend(uncopied.iter().map(|secret| format!("secret {}", secret.spec.name)));
+    let copied = objects::list(fleet.shoal()?, "config").await?;
+    let uncopied = inventory.configs.iter().filter(|config| !copied.contains_key(&config.spec.name));
+    left.extend(uncopied.map(|config| format!("config {}", config.spec.name)));
     if !left.is_empty() {
         return Err(Error::Task {
             message: format!("these have not moved to Shoal: {}", left.join(", ")),

@@ -55,7 +55,7 @@ pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, args: &StartArgs)
 }
 
 /// Returns the ID and the creation time of each secret or config, by its name. The two have the same fields.
-async fn list(shoal: &Client, kind: &str) -> Result<SortedMap<String, (String, Timestamp)>, Error> {
+pub(super) async fn list(shoal: &Client, kind: &str) -> Result<SortedMap<String, (String, Timestamp)>, Error> {
     let all: Vec<Secret> = shoal.get(format!("/{kind}s"), "list the secrets and configs").fetch().await?;
     Ok(all.into_iter().map(|object| (object.spec.name, (object.id, object.created_at))).collect())
 }
