@@ -104,7 +104,7 @@ pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
 pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The free space that must remain after a migration's copies, for logs and for what is written during the move.
 pub(crate) const DISK_RESERVE_BYTES: u64 = 512 << 20;
-/// A container that has written more than this outside of its volumes probably keeps data there.
+/// A container that has written more than this outside of its named volumes probably keeps data there.
 pub(crate) const UNCOPIED_BYTES_WARNED: i64 = 1 << 20;
 /// The pause between two views of a group that is moving. It adds to the group's downtime.
 pub(crate) const CUTOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);

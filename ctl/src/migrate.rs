@@ -92,6 +92,9 @@ pub(crate) struct StartArgs {
     /// Store this machine's registry credentials with the services
     #[arg(long)]
     with_registry_auth: bool,
+    /// Move although the rules in the chain DOCKER-USER will no longer restrict published ports
+    #[arg(long)]
+    ignore_docker_firewall: bool,
     /// Move only this group, even if it was reverted
     #[arg(long, value_name = "string")]
     group: Option<String>,

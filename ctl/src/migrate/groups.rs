@@ -184,7 +184,7 @@ impl Member {
 }
 
 fn service_member(inventory: &Inventory, docker: &DockerService) -> Member {
-    let DockerService { service, tasks } = docker;
+    let DockerService { service, tasks, is_busy } = docker;
     let spec = &service.spec;
     let mut member = Member::new(&spec.name, spec.labels.get(STACK_LABEL));
     for attachment in spec.task_template.networks.iter().chain(&spec.networks) {
@@ -219,7 +219,7 @@ fn service_member(inventory: &Inventory, docker: &DockerService) -> Member {
         RestartCondition::OnFailure => state == TaskState::Complete,
         RestartCondition::Any => false,
     };
-    let is_completed = (is_job || !tasks.is_empty()) && tasks.iter().all(|task| has_ended(task.state));
+    let is_completed = !is_busy && (is_job || !tasks.is_empty()) && tasks.iter().all(|task| has_ended(task.state));
     member.group.services.push(GroupService {
         id: service.id.clone(),
         version: service.version.index,

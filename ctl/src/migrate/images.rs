@@ -48,8 +48,11 @@ fn tags(image: &ImageSummary) -> Vec<String> {
 
 /// Returns the images of a host's containers, and the named ones that no registry could supply again.
 fn of_host(host: &DockerHost) -> impl Iterator<Item = &ImageSummary> {
-    host.images.iter().filter(|image| {
-        let is_only_here = image.repo_digests.is_empty() && !tags(image).is_empty();
+    // In containerd's store, built images have digests too.
+    let has_containerd =
+        host.info.driver_status.iter().any(|[_, value]| value.starts_with("io.containerd.snapshotter"));
+    host.images.iter().filter(move |image| {
+        let is_only_here = (has_containerd || image.repo_digests.is_empty()) && !tags(image).is_empty();
         let is_reader = image.repo_tags.contains(&with_tag(super::secrets::READER));
         (is_only_here && !is_reader) || host.containers.iter().any(|container| container.image == image.id)
     })

@@ -35,6 +35,8 @@ pub(super) struct DockerService {
     pub(super) service: Service,
     /// For each slot, or each node of a global service, the running task or else the last one that had a container.
     pub(super) tasks: Vec<DockerTask>,
+    /// A task runs, or is yet to start.
+    pub(super) is_busy: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,7 +84,10 @@ impl Inventory {
         for mut service in services {
             // A list of all tasks, with their history, would take the most memory by far.
             let filters = Filters::from([("service".to_owned(), [(service.id.clone(), true)].into())]);
-            let tasks = docker.get("/tasks", "list Docker's tasks").filters(&filters).fetch().await?;
+            let tasks: Vec<Task> = docker.get("/tasks", "list Docker's tasks").filters(&filters).fetch().await?;
+            let is_live =
+                |task: &Task| task.status.state <= TaskState::Running && task.desired_state <= TaskState::Complete;
+            let is_busy = tasks.iter().any(is_live);
             let tasks = inventory.last_tasks(tasks);
             service.previous_spec = None;
             for attachment in service.spec.task_template.networks.iter().chain(&service.spec.networks) {
@@ -92,7 +97,7 @@ impl Inventory {
                     inventory.networks.push(call.query("scope", "swarm").fetch().await?);
                 }
             }
-            inventory.services.push(DockerService { service, tasks });
+            inventory.services.push(DockerService { service, tasks, is_busy });
         }
         Ok(inventory)
     }

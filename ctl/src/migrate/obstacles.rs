@@ -93,6 +93,10 @@ fn check_host(inventory: &Inventory, host: &DockerHost, findings: &mut Findings)
         let fix = "copy its data by hand, with the owners shifted back, to a swarm from `shoal swarm create`";
         findings.refuse(&host.name, "dockerd uses userns-remap, which shifts the owners of all files", fix);
     }
+    if host.info.http_proxy.contains('@') || host.info.https_proxy.contains('@') {
+        let fix = "unless Docker's daemon.json has it, set proxies in /etc/shoal/daemon.json";
+        findings.warn(&host.name, "dockerd hides the password of its proxy", fix);
+    }
     let is_node = inventory.nodes.iter().any(|node| node.id == host.info.swarm.node_id);
     if !is_node && (inventory.cluster.is_some() || host.info.swarm.local_node_state != LocalNodeState::Inactive) {
         let fix = "check `docker node ls`, and name the right host with --ssh NODE=DESTINATION";
@@ -113,7 +117,7 @@ fn check_host(inventory: &Inventory, host: &DockerHost, findings: &mut Findings)
 }
 
 fn check_service(inventory: &Inventory, member: &GroupService, docker: &DockerService, findings: &mut Findings) {
-    let DockerService { service, tasks } = docker;
+    let DockerService { service, tasks, .. } = docker;
     let ServiceSpec { mode, task_template: task, .. } = &service.spec;
     let subject = &format!("service {}", member.name);
     let replicas = mode.replicated.as_ref().and_then(|replicated| replicated.replicas);
@@ -137,6 +141,12 @@ fn check_service(inventory: &Inventory, member: &GroupService, docker: &DockerSe
         let fix = "remove the service, and create it and its volume in Shoal afterwards";
         findings.refuse(subject, "a cluster volume cannot change its swarm", fix);
     }
+    for field in [".Node.ID", ".Service.ID"] {
+        if container.mounts.iter().any(|mount| mount.source.contains(field)) {
+            let fix = "name it after .Node.Hostname or .Service.Name instead, and move its data there";
+            findings.refuse(subject, format!("a mount is named after {field}, which changes"), fix);
+        }
+    }
     let names_slot = container.mounts.iter().any(|mount| mount.source.contains(".Task.Slot"));
     if names_slot && member.slots.keys().any(|slot| *slot > replicas.unwrap_or(u64::MAX)) {
         let problem = "its mounts are named after slots, and Shoal would close the gaps between their numbers";
@@ -152,8 +162,14 @@ fn check_service(inventory: &Inventory, member: &GroupService, docker: &DockerSe
         let Some(host) = inventory.host(&task.host) else { continue };
         check_binds(host, &task.mounts, subject, findings);
         for mount in task.mounts.iter().filter(|mount| mount.kind == "volume" && is_anonymous(&mount.name)) {
-            let problem = format!("its anonymous volume at {} is deleted, as in an update", mount.destination);
-            findings.warn(subject, problem, "to keep that data, put it in a named volume first");
+            let problem = format!("its anonymous volume at {} would be deleted, as in an update", mount.destination);
+            let fix = "move that data to a named volume, or mount a tmpfs there if it is not needed";
+            let usage = host.volumes.get(&mount.name).and_then(|volume| volume.usage_data.as_ref());
+            if !member.is_completed && usage.is_some_and(|usage| usage.size > UNCOPIED_BYTES_WARNED) {
+                findings.refuse(subject, problem, fix);
+            } else {
+                findings.warn(subject, problem, fix);
+            }
         }
     }
 }

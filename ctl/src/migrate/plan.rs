@@ -74,6 +74,7 @@ impl<'a> Plan<'a> {
             let fix = "add --copy-secrets, or name their files with --secret NAME=FILE";
             findings.refuse(&counted(unread_secrets, "secret"), "reading them from Docker needs your consent", fix);
         }
+        settings::check_access(&fleet.hosts, args.ignore_docker_firewall, &mut findings).await?;
         let mut takeover = takeover(&inventory);
         let hosts = fleet.hosts.iter().zip(&inventory.hosts);
         let settings =

@@ -42,6 +42,14 @@ while [ ! -d "$root" ]; do root=$(dirname "$root"); done
 df -Pk "$root" | awk 'NR == 2 { print $4 }'
 "#;
 
+/// Prints "listens" if dockerd serves TCP, and "rules" if the user has added any to Docker's chain for them.
+const ACCESS: &str = r#"
+if { cat /etc/docker/daemon.json || true; ps -o args= -C dockerd; } 2>/dev/null | grep -q 'tcp://\|metrics-addr'; then echo listens; fi
+for tables in iptables ip6tables; do
+    if $tables -w -S DOCKER-USER 2>/dev/null | grep '^-A' | grep -qvx -e '-A DOCKER-USER -j RETURN'; then echo rules; fi
+done
+"#;
+
 /// Replaces daemon.json with its input. The file can have the password of a proxy.
 const WRITE: &str = r#"
 cd /etc/shoal
@@ -103,6 +111,15 @@ impl Settings {
         if !matches!(docker.info.logging_driver.as_str(), "" | "json-file") {
             settings.insert("log-driver".to_owned(), json!(docker.info.logging_driver));
         }
+        // Docker hides the password of a proxy that only its environment names.
+        let info = &docker.info;
+        for (key, value) in
+            [("http-proxy", &info.http_proxy), ("https-proxy", &info.https_proxy), ("no-proxy", &info.no_proxy)]
+        {
+            if !value.is_empty() && !value.contains('@') && !settings.contains_key("proxies") {
+                settings.insert(key.to_owned(), json!(value));
+            }
+        }
         // Docker's default pools leave out 172.16.0.0/16, and applications often trust all of 172.16.0.0/12.
         let in_172 = [16].into_iter().chain((17..32).rev()).map(|second| format!("172.{second}.0.0/16"));
         let mut candidates = in_172.chain((0..=255).rev().map(|second| format!("10.{second}.0.0/16")));
@@ -145,6 +162,23 @@ pub(super) fn docker_subnets(inventory: &Inventory) -> Vec<Subnet> {
     let subnets = networks.flat_map(|network| &network.ipam.config).map(|config| &config.subnet);
     let pools = inventory.hosts.iter().flat_map(|host| &host.info.default_address_pools).map(|pool| &pool.base);
     subnets.chain(pools).filter_map(|subnet| Subnet::parse(subnet)).collect()
+}
+
+/// Reports the ways to reach dockerd that end with it, and the firewall rules that protect only its containers.
+pub(super) async fn check_access(hosts: &[Host], ignores_rules: bool, findings: &mut Findings) -> Result<(), Error> {
+    let outputs = try_join_all(hosts.iter().map(|host| host.connection.run("check dockerd's access", ACCESS))).await?;
+    for (host, output) in hosts.iter().zip(outputs) {
+        for line in output.lines() {
+            if line == "listens" {
+                let fix = "after the move, set hosts, tls* or metrics-addr in /etc/shoal/daemon.json";
+                findings.warn(host.name(), "dockerd's TCP port for its API or its metrics is not taken over", fix);
+            } else if !ignores_rules {
+                let fix = "add input rules for those ports, such as `ufw deny 5432`, and then --ignore-docker-firewall";
+                findings.refuse(host.name(), "the rules in DOCKER-USER would no longer restrict published ports", fix);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks the settings, the disk space and the plugins of each host. `groups` are those that have moved or will.

@@ -36,6 +36,7 @@ fn service(name: &str, networks: &[&str], volumes: &[&str]) -> DockerService {
             mounts: api(&mounts),
             ..DockerTask::default()
         }],
+        is_busy: false,
     }
 }
 
@@ -101,6 +102,10 @@ fn all_obstacles_are_found_at_once() {
     inventory.services[0].service.spec.mode = api(&json!({"GlobalJob": {}}));
     inventory.services[1].service.spec.mode = api(&json!({"GlobalJob": {}}));
     inventory.services[1].tasks[0].state = TaskState::Complete;
+    inventory.services[3].service.spec.mode = api(&json!({"GlobalJob": {}}));
+    inventory.services[3].tasks.clear();
+    inventory.services[3].is_busy = true;
+    inventory.services[5] = service("shop_web", &[], &["data-{{.Node.ID}}"]);
     inventory.services[2].service.update_status = api(&json!({"State": "updating"}));
     inventory.hosts[0].info.security_options = vec!["name=userns".to_owned()];
     inventory.hosts[0].networks = api(&json!([{"Name": "lan", "Driver": "bridge"}]));
@@ -112,9 +117,10 @@ fn all_obstacles_are_found_at_once() {
     let expected = [
         "warning container dns on h1: uses Docker's socket, and will get Shoal's at the same path",
         "obstacle container dns on h1: a fixed address on bridge lan, whose subnet Docker keeps during the move",
+        "obstacle service shop_web: a mount is named after .Node.ID, which changes",
         "obstacle service edge_traefik: an update is in progress",
         "obstacle h1: dockerd uses userns-remap, which shifts the owners of all files",
-        "obstacle service agent: the job is running, and would start again",
+        "obstacle service agent, service metrics: the job is running, and would start again",
     ];
     assert_eq!(obstacles::find(&inventory, &groups.iter().collect::<Vec<_>>()).lines(), expected);
 }
