@@ -4,8 +4,8 @@
 
 use clap::Args;
 use shoal_api::types::{
-    ContainerSummary, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task, Volume,
-    VolumeListResponse, VolumeRecord,
+    ContainerSummary, DiskUsage, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task,
+    Volume, VolumeRecord,
 };
 use shoal_collections::SortedSet;
 
@@ -20,6 +20,8 @@ use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 const ACTION: &str = "retire the node";
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
 #[derive(Args, Debug)]
 pub(crate) struct RetireArgs {
@@ -201,23 +203,43 @@ async fn standalone_problems(daemon: &Client, node: &Node, records: &[VolumeReco
     let host = &node.description.hostname;
     let mut problems = Vec::new();
     let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
-    for container in containers.iter().filter(|container| !container.labels.contains_key("com.docker.swarm.task.id")) {
+    for container in containers.iter().filter(|container| !container.labels.contains_key(TASK_LABEL)) {
         let name = container.names.first().map_or(container.id.as_str(), |name| name.trim_start_matches('/'));
         let hint = format!("move it with `shoal container move {name} NODE`, or remove it");
         problems.push(Error::usage(format!("{host} has the standalone container {name}"), hint));
     }
-    let listed: VolumeListResponse = daemon.get("/volumes", ACTION).fetch().await?;
-    for Volume { name, driver, labels, options, .. } in listed.volumes {
+    let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
+    let volumes = usage.volumes.unwrap_or_default();
+    problems.extend(anonymous_problems(host, &containers, &volumes));
+    for Volume { name, driver, labels, options, .. } in volumes {
         let options = options.unwrap_or_default();
         let kind = options.get("type").map_or("", String::as_str);
         let is_on_disk = driver == "local" && !["nfs", "nfs4", "cifs", "tmpfs"].contains(&kind);
         let is_recorded = records.iter().any(|record| record.node_id == node.id && record.name == name);
-        if is_on_disk && !is_recorded && !labels.contains_key("com.docker.volume.anonymous") {
+        if is_on_disk && !is_recorded && !labels.contains_key(ANONYMOUS_LABEL) {
             let hint = format!("save what you need, and run `shoal volume rm {name}` on it");
             problems.push(Error::usage(format!("{host} has the last copy of volume {name}"), hint));
         }
     }
     Ok(problems)
+}
+
+/// Names the anonymous volumes in which running tasks have data. Their replacements would start with empty ones.
+fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
+    let has_data = |volume: &&Volume| {
+        volume.labels.contains_key(ANONYMOUS_LABEL) && volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0)
+    };
+    let with_data: SortedSet<&String> = volumes.iter().filter(has_data).map(|volume| &volume.name).collect();
+    let hint = format!("save what you need from it, and run `shoal node update --availability drain {host}`");
+    let mut problems = Vec::new();
+    for container in containers.iter().filter(|it| it.state == "running" && it.labels.contains_key(TASK_LABEL)) {
+        for mount in container.mounts.iter().filter(|mount| with_data.contains(&mount.name)) {
+            let message =
+                format!("a task keeps {} in the anonymous volume {} on {host}", mount.destination, mount.name);
+            problems.push(Error::usage(message, hint.clone()));
+        }
+    }
+    problems
 }
 
 #[cfg(test)]
@@ -260,6 +282,18 @@ mod tests {
         let problems: Vec<String> =
             bind_problems(&node("a", "reachable"), &tasks).iter().map(Error::to_string).collect();
         assert_eq!(problems, ["a task keeps data in /srv/db on a"]);
+    }
+
+    #[test]
+    fn a_running_task_with_data_in_an_anonymous_volume_is_not_abandoned() {
+        let task = |state: &str, volume: &str| json!({"State": state, "Labels": {TASK_LABEL: "1"}, "Mounts": [{"Name": volume, "Destination": "/data"}]});
+        let volume = |name, size| json!({"Name": name, "Labels": {ANONYMOUS_LABEL: ""}, "UsageData": {"Size": size}});
+        let containers: Vec<ContainerSummary> =
+            from_value(json!([task("running", "db"), task("running", "empty"), task("exited", "old")])).unwrap();
+        let volumes: Vec<Volume> = from_value(json!([volume("db", 9), volume("empty", 0), volume("old", 9)])).unwrap();
+        let problems: Vec<String> =
+            anonymous_problems("a", &containers, &volumes).iter().map(Error::to_string).collect();
+        assert_eq!(problems, ["a task keeps /data in the anonymous volume db on a"]);
     }
 
     #[test]
