@@ -28,6 +28,7 @@ step tests/packaged-host/run.sh
 step tests/release-files.sh
 step tests/hosts/run.sh
 step tests/hosts/run.sh --vm
+step tests/migrate/run.sh --release target/dist
 
 [ ${#failed[@]} = 0 ] || { printf 'failed: %s\n' "${failed[@]}" >&2; exit 1; }
 printf '\n== done (after %d s)\n' "$SECONDS"
