@@ -25,6 +25,7 @@
 #   managers                       three managers and a thousand workers
 # Alone, on hosts with sshd:
 #   hosts [create] [floating]      swarm create; failover, upgrades and reboots beside keepalived
+#   migrate [pause] [services]     shoal migrate with a 1 GB database, and with 10 and 100 services
 # Alone, in Chromium:
 #   dashboard                      shoal ui with 1,000 simulated workers and 10,000 tasks
 set -euo pipefail
@@ -39,11 +40,11 @@ managers)
 dashboard)
     exec tests/bench/dashboard.sh "${@:2}"
     ;;
-hosts)
+hosts | migrate)
     tests/scripts/install-packages.sh
     cargo build --release --locked
     deploy/package.sh "${CARGO_TARGET_DIR:-target}/release"
-    exec tests/bench/hosts.sh target/dist "${@:2}"
+    exec "tests/bench/$1.sh" target/dist "${@:2}"
     ;;
 esac
 missing=()
