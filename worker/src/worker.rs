@@ -466,6 +466,7 @@ fn open_networks(
         mesh_forwarding: config.mesh_forwarding,
         count_port_traffic: config.count_port_traffic,
         namespace_source: source.map(Into::into),
+        migration_marker: Some(ContainerDefaults::SOCKET_MARKER.into()),
         ..NetworkConfig::new(config.exec_root.clone())
     };
     let publish = move |NetworkEvent { action, id, attributes }| {

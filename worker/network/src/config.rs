@@ -36,6 +36,8 @@ pub struct NetworkConfig {
     pub verify_period: Option<Duration>,
     /// How long a published port must be free before it is reserved, in case another process that needs it is starting.
     pub port_grace_period: Duration,
+    /// While this file exists, the host is moving from Docker, and a port that Docker frees gets no grace period.
+    pub migration_marker: Option<PathBuf>,
     /// The number of pre-created namespaces. With zero, each is created on demand.
     pub spare_namespaces: usize,
     /// Set if a user namespace must own the containers' network namespaces.
@@ -143,6 +145,7 @@ impl NetworkConfig {
             use_egress_hook: true,
             verify_period: Some(super::limits::VERIFY_PERIOD),
             port_grace_period: super::limits::PORT_GRACE_PERIOD,
+            migration_marker: None,
             spare_namespaces: super::limits::SPARE_NAMESPACES,
             namespace_source: None,
             vip_translation: Mechanism::default(),

@@ -3,10 +3,11 @@
 //! A port is reserved only after it has been free for a grace period, so a host server that restarts, or starts after
 //! this daemon, can still bind it. A port that another process used is forwarded to its service from the moment it is
 //! reserved. If a server binds only one host address (a DNS resolver for virtual machines, for example), it keeps the
-//! port there and the service gets it on all other addresses. A port that Docker frees is forwarded at once, because a
-//! migration hands it over.
+//! port there and the service gets it on all other addresses. During a migration, a port that Docker frees is
+//! forwarded at once.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use shoal_collections::{SortedMap, SortedSet};
@@ -30,6 +31,7 @@ pub(super) struct PortReservations {
     taken: SortedMap<PortKey, PortConflict>,
     /// The same conflicts in human-readable form.
     conflicts: watch::Sender<SortedSet<String>>,
+    migration_marker: Option<PathBuf>,
 }
 
 /// A port that a server on the host has bound.
@@ -38,6 +40,7 @@ struct PortConflict {
     at: BoundAt,
     /// A human-readable description of the process.
     holder: String,
+    /// Docker has bound it, and will hand it over in a migration.
     is_docker: bool,
 }
 
@@ -88,8 +91,14 @@ impl PortConflict {
 }
 
 impl PortReservations {
-    pub(super) fn new(conflicts: watch::Sender<SortedSet<String>>) -> Self {
-        Self { reserved: SortedMap::new(), free_since: SortedMap::new(), taken: SortedMap::new(), conflicts }
+    pub(super) fn new(conflicts: watch::Sender<SortedSet<String>>, migration_marker: Option<PathBuf>) -> Self {
+        Self {
+            reserved: SortedMap::new(),
+            free_since: SortedMap::new(),
+            taken: SortedMap::new(),
+            conflicts,
+            migration_marker,
+        }
     }
 
     /// Returns the ports that other processes have bound on all addresses.
@@ -146,7 +155,9 @@ impl PortReservations {
                 Err(NetworkError::PortTaken { holder, .. }) => {
                     self.free_since.remove(key);
                     let known = self.taken.get(key).filter(|known| known.holder == holder);
-                    let is_docker = known.map_or_else(|| is_docker_port(protocol, published), |known| known.is_docker);
+                    let is_migrating = self.migration_marker.as_ref().is_some_and(|marker| marker.exists());
+                    let is_docker = is_migrating
+                        && known.map_or_else(|| is_docker_port(protocol, published), |known| known.is_docker);
                     taken.insert(*key, PortConflict { at: bound_at(protocol, published), holder, is_docker });
                 }
                 // The port is still forwarded.

@@ -164,8 +164,9 @@ impl Actor {
         let vip_state = VipState::start(scope, vip_translation, &directory, inherited, &mut self.executor)?;
         let mesh = MeshForwarding::open(scope, mesh_forwarding, &self.config, &mut self.executor)?;
         let preserves_client_ip = scope == Local || self.choose_return_path(&mesh)?;
-        let (port_reservations, rules, loopback_nat) =
-            (PortReservations::new(port_conflicts), KnownRules::default(), Ipv6LoopbackNat::default());
+        let port_reservations = PortReservations::new(port_conflicts, self.config.migration_marker.clone());
+        let rules = KnownRules::default();
+        let loopback_nat = Ipv6LoopbackNat::default();
         self.scopes.insert(
             scope,
             ScopeState {

@@ -67,11 +67,12 @@ async fn a_host_process_keeps_a_published_port() {
 async fn a_port_that_docker_frees_is_forwarded_without_a_verification_or_a_grace_period() {
     let fabric = Fabric::new(2);
     let host = &fabric.hosts[0];
-    let networks = host.start_swarm(NetworkConfig { verify_period: None, ..host.config() });
+    let directory = tempfile::tempdir().unwrap();
+    let migration_marker = Some(directory.path().to_owned());
+    let networks = host.start_swarm(NetworkConfig { verify_period: None, migration_marker, ..host.config() });
     networks.ensure_network(host.ingress_spec()).await.unwrap();
     serve(&networks.create_endpoint(task_request(101)).await.unwrap(), "task101");
     let listener = within(&host.namespace, || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 8080))).unwrap();
-    let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("docker-proxy");
     std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
     let mut holder = Command::new(program).arg("60").stdin(OwnedFd::from(listener)).spawn().unwrap();
