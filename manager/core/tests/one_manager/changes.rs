@@ -4,14 +4,15 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use shoal_manager_core::{Input, RequestId};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AT_MOST_ONE, ControlErrorKind, ControlReply, ControlRequest, FailureAction, GivenParts, Mount, MountKind,
-    NodeState, PortConfig, ROUTE, Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskReason, TaskReport,
-    TaskState, TaskStatus, UpdateOrder, UpdateReason, UpdateState, VolumeOptions,
+    NodeDescription, NodeState, PortConfig, ROUTE, Rollback, ServiceMode, ServiceSpec, Task, TaskFilter, TaskReason,
+    TaskReport, TaskState, TaskStatus, UpdateOrder, UpdateReason, UpdateState, VolumeOptions,
 };
 use shoal_syntax::label::{COMPLETED, STOPPED};
 
-use super::host::{Host, SESSION, get, node, web};
+use super::host::{Host, SESSION, description, get, node, web};
 use super::routes;
 
 fn host_with_running(spec: ServiceSpec) -> Host {
@@ -537,6 +538,7 @@ fn a_migrated_job_runs_again_only_when_it_is_changed_or_started() {
     started.labels.remove(STOPPED);
     for change in [forced, started] {
         let mut host = Host::swarm();
+        host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
         host.request(ControlRequest::CreateService { spec: Box::new(migrated.clone()) }).unwrap();
         deploy(&mut host, in_file.clone());
         assert_eq!(host.assignments.tasks.len(), 0);
