@@ -105,7 +105,7 @@ create_namespace_host() {
 create_vm() {
     local disk=$state/$1/disk root=$state/$1/root
     mkdir -p "$state/$1/upper/etc/systemd/network"
-    printf '[Match]\nType=ether\n[Network]\nAddress=%s/24\nAddress=fd97::%s/64\nIPv6AcceptRA=no\n' \
+    printf '[Match]\nDriver=virtio_net\n[Network]\nAddress=%s/24\nAddress=fd97::%s/64\nIPv6AcceptRA=no\n' \
         "$(address "$1")" "${1#host}" >"$state/$1/upper/etc/systemd/network/lan.network"
     mount_root "$1"
     systemctl --quiet --root="$root" enable systemd-networkd.service
