@@ -159,3 +159,34 @@ pub(super) async fn lock(fleet: &Fleet) -> Result<Lock, Error> {
     }
     Ok(Lock { sessions })
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json, to_value};
+
+    use super::*;
+
+    /// A renamed field would be read as its default, and the default phase says that Docker has the newest data.
+    #[test]
+    fn the_stored_names_stay_as_they_are() {
+        for phase in ["Docker", "Stopping", "Starting", "Shoal", "Returning", "Restoring"] {
+            let stored = json!({
+                "group": {
+                    "name": "shop",
+                    "services": [{"id": "s", "version": 7, "name": "db", "slots": {"1": "a"}, "is_completed": true}],
+                    "containers": [{"host": "a", "id": "c", "name": "notes", "is_running": true}],
+                    "volumes": [{"host": "a", "name": "data", "bytes": 9}],
+                },
+                "phase": phase,
+                "ready": {"s": 1},
+                "policies": {"c": {"Name": "on-failure", "MaximumRetryCount": 3}},
+                "copied_at": {"a": 1.5},
+                "failure": "not ready",
+                "is_reverted": true,
+                "is_finished": true,
+            });
+            let record: Record = from_value(stored.clone()).unwrap();
+            assert_eq!(to_value(record).unwrap(), stored);
+        }
+    }
+}
