@@ -238,12 +238,13 @@ test_mesh() {
     create_counter mesh --publish 8080:80 --publish target=80
     mesh_serves docker
     step start
-    migrate "${start[@]}"
+    # On an emulated CPU, Docker can take minutes to start a task.
+    migrate "${start[@]}" --timeout 15m
     mesh_serves shoal
     step revert
-    migrate revert admin@host1
+    migrate revert --timeout 15m admin@host1
     mesh_serves docker
-    migrate "${start[@]}" --group mesh
+    migrate "${start[@]}" --timeout 15m --group mesh
     finish_and_reboot
     mesh_serves shoal
 }
