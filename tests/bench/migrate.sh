@@ -48,6 +48,7 @@ time_services() {
     laptop /usr/bin/time -o "$home/time" -f '%e %M' "$home/.local/bin/shoal" migrate "${start[@]}" </dev/null >&2
     runs_in shoal service "$1"
     cat "$home/time"
+    "$hosts" down >&2
 }
 
 measure_services() {
