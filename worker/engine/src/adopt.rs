@@ -1,5 +1,6 @@
 //! Adopts the containers and moves that an earlier daemon left, and removes leftovers. It runs once, before any request
-//! and before the keeper's events are handled. A container whose files cannot be parsed is left untouched.
+//! and before the keeper's events are handled. A container whose files cannot be parsed is left untouched,
+//! unless it was to be removed at its exit and a power failure tore them.
 
 use std::collections::HashMap;
 use std::fs;
@@ -66,6 +67,10 @@ impl Adoption {
         for id in ids {
             let dir = self.roots.dir(&id);
             let live = live.remove(&id);
+            if live.is_none() && dir.is_torn() {
+                self.remove_leftover(&id);
+                continue;
+            }
             let (file, reason) = match dir.load() {
                 Ok(Some((record, exit))) if record.id == id => match StoredSpec::load(&dir.file(SPEC_FILE)) {
                     Ok(stored) => {
@@ -75,9 +80,7 @@ impl Adoption {
                     Err(error) => (SPEC_FILE, error.to_string()),
                 },
                 Ok(None) if live.is_none() && dir.is_leftover() => {
-                    if let Err(error) = self.rootfs.delete_files(&id) {
-                        tracing::warn!(error = shoal_fs::chain(&error), "failed to finish removing a container");
-                    }
+                    self.remove_leftover(&id);
                     continue;
                 }
                 Ok(None) => (RECORD_FILE, "the file is missing".to_owned()),
@@ -95,6 +98,12 @@ impl Adoption {
         }
         self.moves.load_moves(moves)?;
         self.mounts.adopt_volumes()
+    }
+
+    fn remove_leftover(&self, id: &str) {
+        if let Err(error) = self.rootfs.delete_files(id) {
+            tracing::warn!(error = shoal_fs::chain(&error), "failed to finish removing a container");
+        }
     }
 
     fn adopt(

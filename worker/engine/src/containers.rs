@@ -18,7 +18,7 @@ use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::meter::SharedMeter;
 use crate::record::{ContainerDir, Roots};
 use crate::restart_policy::RestartState;
-use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::stored::StoredSpec;
 use crate::threads::Threads;
 use crate::unreadable::UnreadableContainers;
 use crate::{ContainerError, ContainerRecord, ContainerSpec, ContainerView, ExitInfo, Owner, RestartPolicy, RunState};
@@ -418,7 +418,7 @@ impl Containers {
         let id = id.to_owned();
         self.threads
             .run(self, move |this| {
-                stored.save(&this.roots.dir(&id).file(SPEC_FILE))?;
+                this.roots.dir(&id).save_spec(&stored)?;
                 this.set_stored(&id, stored);
                 Ok(())
             })

@@ -1,5 +1,5 @@
 //! Creates containers: directories, volumes, `/etc` files, the record and the process in the keeper. It has no state of
-//! its own. The record is on disk before the keeper learns of the container, and a failure leaves no container behind.
+//! its own. The record is written before the keeper learns of the container, and a failure leaves no container behind.
 //!
 //! Creating the process is a step of its own, because it is repeated for every run. The process then waits in its
 //! namespaces until the container is started.
@@ -30,11 +30,19 @@ use crate::plan::{ContainerPlan, HostResources};
 use crate::planner::Planner;
 use crate::record::ContainerDir;
 use crate::rootfs::RootFilesystems;
-use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::stored::StoredSpec;
 use crate::subsystems::Subsystems;
 use crate::threads::Threads;
 use crate::volumes::{Mounts, block_devices};
 use crate::{ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, Owner, RunState, Sandbox};
+
+/// Where a container without an owner comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Request,
+    /// It is about to get the only copy of another host's container.
+    Move,
+}
 
 #[derive(Debug)]
 pub(crate) struct Creator {
@@ -98,7 +106,7 @@ impl Creator {
 
     async fn create_resolved(self: &Arc<Self>, id: String, stored: StoredSpec) -> Result<String, ContainerError> {
         if stored.spec.owner.is_none() {
-            return self.threads.run(self, move |this| this.register(&id, stored).map(|()| id)).await;
+            return self.threads.run(self, move |this| this.register(&id, stored, Origin::Request).map(|()| id)).await;
         }
         self.gate.check_not_shutting_down()?;
         let stored = Arc::new(stored);
@@ -155,7 +163,7 @@ impl Creator {
     }
 
     /// Validates the spec by planning the container, then stores the record and the spec.
-    pub(crate) fn register(&self, id: &str, stored: StoredSpec) -> Result<(), ContainerError> {
+    pub(crate) fn register(&self, id: &str, stored: StoredSpec, origin: Origin) -> Result<(), ContainerError> {
         let dir = self.containers.dir(id);
         let name = stored.spec.name.clone();
         self.containers.unreadable().check_name(&name)?;
@@ -165,9 +173,14 @@ impl Creator {
         let saved = planned.and_then(|ContainerPlan { mut record, .. }| {
             record.owner = Owner::User { prepared: false };
             record.network.namespace = None;
+            // Only the record says which anonymous volumes to remove with the container.
+            let has_anonymous_volume = record.mounts.iter().any(|mount| mount.is_anonymous_volume_of(record.key));
+            if origin == Origin::Request && stored.spec.auto_remove && !has_anonymous_volume {
+                dir.mark_unsynced()?;
+            }
             // Saving the spec syncs the directory for both files.
             dir.save_record(&record, Durability::ContentSynced)?;
-            stored.save(&dir.file(SPEC_FILE))?;
+            dir.save_spec(&stored)?;
             Ok(record)
         });
         let record = saved.or_else(|error| self.rootfs.delete_files(id).and(Err(error)))?;

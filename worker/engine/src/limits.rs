@@ -37,6 +37,9 @@ pub(crate) const KILL_WAIT: Duration = Duration::from_secs(10);
 /// How long a start waits for the keeper's event that confirms it. The keeper sends the event before its reply, so only
 /// a backlog of earlier events delays it.
 pub(crate) const START_WAIT: Duration = Duration::from_secs(10);
+/// How long after its creation the files of an auto-removed container are saved without a sync. `run` starts it within
+/// milliseconds. A later start is synced, because the disk may by then say that the container was never started.
+pub(crate) const UNSYNCED_PERIOD: Duration = Duration::from_secs(1);
 /// Published ports per container. Each needs a socket and an nftables element.
 pub(crate) const PORTS_MAX: usize = 4096;
 /// Events kept for late and slow subscribers: a few minutes on a busy host.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use shoal_collections::SortedMap;
 use shoal_fs::disk::reserve;
@@ -17,11 +18,13 @@ use shoal_proto::model::{ContainerKey, DnsConfig, HealthCheck, Labels, PortConfi
 use shoal_runtime::spec::IdMappings;
 
 use crate::events::now;
-use crate::stored::SPEC_FILE;
+use crate::limits::UNSYNCED_PERIOD;
+use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest};
 
 pub(crate) const RECORD_FILE: &str = "record.json";
 const REMOVED_FILE: &str = "record.removed";
+const UNSYNCED_FILE: &str = "unsynced";
 
 /// A container's spec merged with its image and the daemon's defaults. It is rewritten for each run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -330,7 +333,38 @@ impl ContainerDir {
 
     /// Atomically replaces the record, which also clears the exit status.
     pub(crate) fn save_record(&self, record: &ContainerRecord, durability: Durability) -> Result<(), ContainerError> {
-        self.write_line(record, |path, line| state_file::replace(path, line, durability))
+        self.write_line(record, |path, line| state_file::replace(path, line, self.unless_unsynced(durability)))
+    }
+
+    /// Atomically replaces the stored spec.
+    pub(crate) fn save_spec(&self, stored: &StoredSpec) -> Result<(), ContainerError> {
+        let path = self.file(SPEC_FILE);
+        let durability = self.unless_unsynced(Durability::Synced);
+        let write = || state_file::replace(&path, &serde_json::to_vec(stored)?, durability);
+        write().map_err(|error| ContainerError::file("write", &path, error))
+    }
+
+    /// Marks a new container that a power failure would remove anyway. For [`UNSYNCED_PERIOD`], its files are then saved
+    /// without a sync. The mark is an empty file, so it cannot be torn itself.
+    pub(crate) fn mark_unsynced(&self) -> Result<(), ContainerError> {
+        let path = self.file(UNSYNCED_FILE);
+        fs::write(&path, "").map_err(|error| ContainerError::file("create", path, error))
+    }
+
+    fn unless_unsynced(&self, durability: Durability) -> Durability {
+        let marked_at = self.file(UNSYNCED_FILE).metadata().and_then(|mark| mark.modified());
+        let is_recent = marked_at.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < UNSYNCED_PERIOD));
+        if is_recent { Durability::Unsynced } else { durability }
+    }
+
+    /// Whether the container is marked as unsynced, and its record or its spec is missing or incomplete. A file that is
+    /// valid JSON, or that the disk fails to read, may be damaged but is not torn.
+    pub(crate) fn is_torn(&self) -> bool {
+        let is_torn = |name| match fs::read(self.file(name)) {
+            Ok(bytes) => IgnoredAny::deserialize(&mut serde_json::Deserializer::from_slice(&bytes)).is_err(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        self.file(UNSYNCED_FILE).exists() && (is_torn(RECORD_FILE) || is_torn(SPEC_FILE))
     }
 
     /// Appends the exit status without syncing it. An owner that depends on it must persist it.
@@ -431,6 +465,43 @@ mod tests {
         }
         fs::write(dir.file(RECORD_FILE), [&bytes[..=record_length], b"{\"code\":\"unknown\"}\n"].concat()).unwrap();
         dir.load().unwrap_err();
+    }
+
+    #[test]
+    fn only_incomplete_files_of_a_marked_container_are_torn() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        assert!(!dir.is_torn());
+        dir.mark_unsynced().unwrap();
+        dir.save_record(&ContainerRecord::example("c", "web"), Durability::Synced).unwrap();
+        assert!(dir.is_torn(), "the spec is missing");
+        dir.save_spec(&StoredSpec::new(ContainerKey::from_random(1), "sha256:1".into(), Default::default())).unwrap();
+        for path in [RECORD_FILE, SPEC_FILE].map(|name| dir.file(name)) {
+            let bytes = fs::read(&path).unwrap();
+            let cases: [(&[u8], bool); 5] =
+                [(b"", true), (&bytes[..bytes.len() / 2], true), (&[0; 512], true), (b"{}", false), (&bytes, false)];
+            for (content, is_torn) in cases {
+                fs::write(&path, content).unwrap();
+                assert_eq!(dir.is_torn(), is_torn, "{path:?} with {} bytes", content.len());
+            }
+        }
+    }
+
+    #[test]
+    fn syncs_are_skipped_only_shortly_after_the_mark() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = ContainerDir { data: root.path().to_owned(), exec: root.path().to_owned() };
+        assert_eq!(dir.unless_unsynced(Durability::Synced), Durability::Synced);
+        dir.mark_unsynced().unwrap();
+        let mark = fs::File::open(dir.file(UNSYNCED_FILE)).unwrap();
+        let now = std::time::SystemTime::now();
+        // The second is what a clock that was set back leaves.
+        for marked_at in [now - UNSYNCED_PERIOD, now + 1000 * UNSYNCED_PERIOD] {
+            mark.set_modified(marked_at).unwrap();
+            assert_eq!(dir.unless_unsynced(Durability::Synced), Durability::Synced);
+        }
+        mark.set_modified(std::time::SystemTime::now()).unwrap();
+        assert_eq!(dir.unless_unsynced(Durability::Synced), Durability::Unsynced);
     }
 
     #[test]

@@ -9,10 +9,9 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize, Serializer, ser};
 use serde_json::{Map, Value, json};
-use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::ContainerKey;
 
-use crate::{ContainerError, ContainerSpec, RestartPolicy};
+use crate::{ContainerSpec, RestartPolicy};
 
 /// The file's name in the container's directory.
 pub(crate) const SPEC_FILE: &str = "person.json";
@@ -70,12 +69,6 @@ impl StoredSpec {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
         }
-    }
-
-    /// Replaces the file atomically and durably.
-    pub(crate) fn save(&self, path: &Path) -> Result<(), ContainerError> {
-        let write = || state_file::replace(path, &serde_json::to_vec(self)?, Durability::Synced);
-        write().map_err(|error| ContainerError::file("write", path, error))
     }
 }
 

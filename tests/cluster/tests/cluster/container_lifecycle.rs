@@ -351,6 +351,27 @@ fn only_a_container_that_keeps_nothing_has_a_volatile_root_and_it_can_restart() 
 }
 
 #[test]
+fn a_power_failure_that_tears_an_auto_removed_container_leaves_only_its_named_volume() {
+    let mut fixture = Fixture::new(Swarm::unjoined(1));
+    let containers = fixture.host().data_root().join("container");
+    let directory = |name: &str| containers.join(fixture.docker(&format!("inspect -f {{{{.Id}}}} {name}")).ok());
+    for file in ["record.json", "person.json"] {
+        fixture.run(file, &["--rm", "-v", "data:/data"], IDLE);
+        fixture.docker(&format!("exec {file} touch /written /data/{file}")).ok();
+        fs::write(directory(file).join(file), "").unwrap();
+    }
+    fixture.run("anonymous", &["--rm", "-v", "/data"], IDLE);
+    assert!(!directory("anonymous").join("unsynced").exists());
+    fixture.swarm.hosts[0].power_cycle();
+    wait_until_eq("the directories", TIMEOUT, &0, || fs::read_dir(&containers).unwrap().count());
+    assert_eq!(fixture.docker("volume ls -q").ok(), "data");
+    let listed = fixture.docker(&format!("run --rm --name record.json -v data:/data {} ls /data", fixture.image));
+    assert_eq!(listed.ok(), "person.json\nrecord.json");
+    fixture.docker("volume rm data").ok();
+    fixture.docker(&format!("rmi {}", fixture.image)).ok();
+}
+
+#[test]
 fn a_first_run_is_restarted_or_removed_after_a_power_failure_that_undid_its_record() {
     let mut fixture = Fixture::new(Swarm::unjoined(1));
     for (name, flag) in [("server", "--restart=always"), ("brief", "--rm"), ("unstarted", "--restart=always")] {

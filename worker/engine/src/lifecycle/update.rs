@@ -8,7 +8,7 @@ use shoal_collections::SortedMap;
 
 use super::Lifecycle;
 use crate::plan::update_resources;
-use crate::stored::{SPEC_FILE, StoredSpec};
+use crate::stored::StoredSpec;
 use crate::{ContainerError, ContainerSpec, RestartPolicy};
 
 impl Lifecycle {
@@ -36,7 +36,7 @@ impl Lifecycle {
         let resources = spec.resources.clone();
         updated.spec = spec;
         let applied = update_resources(&self.keeper, &self.defaults, id, &updated.spec);
-        let saved = applied.and_then(|_| updated.save(&self.containers.dir(id).file(SPEC_FILE)));
+        let saved = applied.and_then(|_| self.containers.dir(id).save_spec(&updated));
         // Some limits may be in force although the update failed.
         if saved.is_err()
             && let Err(error) = update_resources(&self.keeper, &self.defaults, id, &current.spec)

@@ -9,6 +9,7 @@ use shoal_image::Platform;
 use shoal_proto::model::{MoveId, MoveSubject, container_id};
 
 use super::{LOG_DIRECTORY, Moves, RECORD_FILE, WRITABLE_LAYER, directory_name, is_log_file, refusal};
+use crate::create::Origin;
 use crate::move_manifest::{ContainerDescription, MoveRecord};
 use crate::stored::StoredSpec;
 use crate::{ContainerError, FinalState, MoveManifest, MoveStage, Owner, RunState};
@@ -165,7 +166,7 @@ impl Moves {
                 let mut stored = moved.stored();
                 stored.should_run = state.should_run;
                 stored.restart_count = state.restart_count;
-                self.creator.register(&container, stored.clone())?;
+                self.creator.register(&container, stored.clone(), Origin::Move)?;
                 // After a crash between its two files, the container is already in the table.
                 self.containers.set_stored(&container, stored);
             }
