@@ -20,7 +20,7 @@ use crate::memory_files::unmount_files;
 use crate::moves::{Moves, move_of};
 use crate::pause::Freezer;
 use crate::record::{RECORD_FILE, Roots};
-use crate::rootfs::RootFilesystems;
+use crate::rootfs::{ASIDE_SUFFIX, RootFilesystems};
 use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::subsystems::Subsystems;
 use crate::volumes::Mounts;
@@ -67,7 +67,7 @@ impl Adoption {
         for id in ids {
             let dir = self.roots.dir(&id);
             let live = live.remove(&id);
-            if live.is_none() && dir.is_torn() {
+            if live.is_none() && (id.ends_with(ASIDE_SUFFIX) || dir.is_torn()) {
                 self.remove_leftover(&id);
                 continue;
             }

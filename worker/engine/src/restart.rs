@@ -17,7 +17,7 @@ use crate::base::Base;
 use crate::containers::Containers;
 use crate::create::Creator;
 use crate::gate::StartGate;
-use crate::lifecycle::{Lifecycle, Starter};
+use crate::lifecycle::{Lifecycle, Removal, Starter};
 use crate::limits::DEPENDENCY_WAIT;
 use crate::networking::{Networking, endpoints};
 use crate::stop::Stopper;
@@ -150,7 +150,7 @@ impl Restarter {
         let cleaned = if !has_exited {
             Ok(())
         } else if spec.auto_remove {
-            self.lifecycle.remove_locked(id, true).await
+            self.lifecycle.remove_locked(id, Removal::AfterExit).await
         } else if restart.pending.is_some() || awaits_reboot {
             let released = self.networking.release_endpoint(id).await;
             self.networks.reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(spec));

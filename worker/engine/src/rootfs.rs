@@ -17,6 +17,9 @@ use crate::plan::ETC_FILES;
 use crate::record::Roots;
 use crate::{ContainerError, ContainerSpec, ImageMount, MountPoint};
 
+/// Follows the ID in the names of directories that only wait to be deleted.
+pub(crate) const ASIDE_SUFFIX: &str = ".removed";
+
 #[derive(Debug)]
 pub(crate) struct RootFilesystems {
     mountpoints: PathBuf,
@@ -65,6 +68,16 @@ impl RootFilesystems {
     /// Returns the layers of a mounted image, top first.
     pub(crate) fn hold_image(&self, id: &str, image: &ImageMount) -> Result<Vec<PathBuf>, ContainerError> {
         Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
+    }
+
+    /// Renames the container's directories, which is much faster than deleting them. Returns the name under which they
+    /// must be deleted. What cannot be renamed, as on a full disk, stays under the ID.
+    pub(crate) fn set_aside(&self, id: &str) -> String {
+        let name = format!("{id}{ASIDE_SUFFIX}");
+        for parent in self.roots.parents() {
+            let _stays = std::fs::rename(parent.join(id), parent.join(&name));
+        }
+        name
     }
 
     /// Deletes the container's root file system and directories.

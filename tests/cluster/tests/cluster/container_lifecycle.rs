@@ -362,6 +362,9 @@ fn a_power_failure_that_tears_an_auto_removed_container_leaves_only_its_named_vo
     }
     fixture.run("anonymous", &["--rm", "-v", "/data"], IDLE);
     assert!(!directory("anonymous").join("unsynced").exists());
+    // As an auto-removal leaves it that has only begun.
+    let removed = containers.join(fixture.docker(&format!("create --rm {}", fixture.image)).ok());
+    fs::rename(&removed, removed.with_extension("removed")).unwrap();
     fixture.swarm.hosts[0].power_cycle();
     wait_until_eq("the directories", TIMEOUT, &0, || fs::read_dir(&containers).unwrap().count());
     assert_eq!(fixture.docker("volume ls -q").ok(), "data");
@@ -369,6 +372,7 @@ fn a_power_failure_that_tears_an_auto_removed_container_leaves_only_its_named_vo
     assert_eq!(listed.ok(), "person.json\nrecord.json");
     fixture.docker("volume rm data").ok();
     fixture.docker(&format!("rmi {}", fixture.image)).ok();
+    wait_until_eq("the directories", TIMEOUT, &0, || fs::read_dir(&containers).unwrap().count());
 }
 
 #[test]

@@ -56,6 +56,16 @@ pub(crate) enum Starter {
     Policy,
 }
 
+/// What a removal does with anonymous volumes, and when it is complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Removal {
+    KeepVolumes,
+    WithVolumes,
+    /// Auto-removal, with the volumes. Waiters learn of it before the container's files are deleted and that is synced,
+    /// because the next daemon would remove the container again.
+    AfterExit,
+}
+
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     containers: Arc<Containers>,
@@ -164,7 +174,7 @@ impl Lifecycle {
             let message = format!("cannot remove container {reference:?}: container is {reason}");
             return Err(ContainerError::Conflict(message));
         }
-        self.remove_locked(&id, volumes).await
+        self.remove_locked(&id, if volumes { Removal::WithVolumes } else { Removal::KeepVolumes }).await
     }
 
     pub(crate) async fn remove_unreadable(self: &Arc<Self>, reference: &str) -> Result<bool, ContainerError> {
@@ -355,14 +365,14 @@ impl Lifecycle {
         self.volumes.release(id);
         self.containers.set_should_run(id, false).await?;
         if self.containers.stored(id).is_some_and(|stored| stored.spec.auto_remove) && !self.fences.has_stopped(id) {
-            return self.remove_locked(id, true).await;
+            return self.remove_locked(id, Removal::WithVolumes).await;
         }
         let released = self.networking.release_endpoint(id).await;
         self.networks.release_addresses(id, None);
         released
     }
 
-    pub(crate) async fn remove_locked(self: &Arc<Self>, id: &str, volumes: bool) -> Result<(), ContainerError> {
+    pub(crate) async fn remove_locked(self: &Arc<Self>, id: &str, removal: Removal) -> Result<(), ContainerError> {
         self.containers.set_removing(id, true);
         // A copy that does not end must not keep the container from being removed.
         let _stuck = self.files.close_files(id).await;
@@ -370,7 +380,7 @@ impl Lifecycle {
         let disconnected =
             if self.containers.stored(id).is_some() { self.networking.leave_networks(id).await } else { Ok(()) };
         let container = id.to_owned();
-        let removed = self.threads.run(self, move |this| this.delete(&container, volumes)).await;
+        let removed = self.threads.run(self, move |this| this.delete(&container, removal)).await;
         // The entry still exists if the removal failed.
         self.containers.set_removing(id, false);
         removed.and(disconnected)
@@ -404,7 +414,7 @@ impl Lifecycle {
         Err(error)
     }
 
-    fn delete(&self, id: &str, volumes: bool) -> Result<(), ContainerError> {
+    fn delete(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         delete_process(&self.keeper, id)?;
         // The keeper's event for this exit may arrive when the container is no longer in the table.
         if let Some(view) = self.containers.get(id).filter(|view| view.record.owner == Owner::Client)
@@ -413,14 +423,32 @@ impl Lifecycle {
             let exit = ExitInfo { started_at, ..ExitInfo::unobserved("the container was removed") };
             self.notifier.notify(view.record.key, Notification::Exited(exit));
         }
+        if removal != Removal::AfterExit {
+            return self.release(id, removal);
+        }
+        let aside = self.rootfs.set_aside(id);
+        let released = self.release(id, removal);
+        // The sync comes first, so that the container cannot return beside a new one with its name.
+        let synced = self.sync_removal(id);
+        self.rootfs.delete_files(&aside).and(synced).and(released)
+    }
+
+    fn sync_removal(&self, id: &str) -> Result<(), ContainerError> {
+        let directory = self.containers.dir(id).data;
+        shoal_fs::sync_parent(&directory).map_err(|error| ContainerError::file("sync", directory, error))
+    }
+
+    /// Frees the files, images, volumes and name of a container that has no process, and wakes its waiters.
+    fn release(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         self.rootfs.delete_files(id)?;
         self.volumes.release(id);
         // A standalone container must not return after a power failure. An owner would remove its container again.
-        if self.containers.stored(id).is_some() {
-            let directory = self.containers.dir(id).data;
-            shoal_fs::sync_parent(&directory).map_err(|error| ContainerError::file("sync", directory, error))?;
+        if removal != Removal::AfterExit && self.containers.stored(id).is_some() {
+            self.sync_removal(id)?;
         }
-        if volumes && let Some(view) = self.containers.get(id) {
+        if removal != Removal::KeepVolumes
+            && let Some(view) = self.containers.get(id)
+        {
             self.mounts.remove_anonymous_volumes(&view.record)?;
         }
         self.health.remove(id);

@@ -14,6 +14,7 @@ use shoal_volume::VolumeLock;
 use tokio::time::timeout;
 
 use super::{LOG_DIRECTORY, Moves, WRITABLE_LAYER, is_log_file, refusal};
+use crate::lifecycle::Removal;
 use crate::limits::MOVE_EXIT_TIMEOUT;
 use crate::move_manifest::{ContainerDescription, MoveRecord};
 use crate::{
@@ -148,7 +149,7 @@ impl Moves {
         let record = self.fences.get(id).filter(|record| matches!(record.stage, MoveStage::Fenced { .. }));
         if let Some(container) = record.as_ref().and_then(|record| record.manifest.container_id()) {
             let _lock = self.containers.lock(&container).await;
-            self.lifecycle.remove_locked(&container, false).await?;
+            self.lifecycle.remove_locked(&container, Removal::KeepVolumes).await?;
         }
         self.threads
             .run(self, move |this| {
