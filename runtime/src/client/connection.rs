@@ -16,7 +16,7 @@ use crate::client::events::Subscribers;
 use crate::client::fd_store::FdStore;
 use crate::limits::CALL_TIMEOUT;
 use crate::state::Event;
-use crate::wire::{Decoder, Frame, FrameError, Kind, Request, Response, Welcome, receive, send_all};
+use crate::wire::{Decoder, Frame, FrameError, Kind, Request, Response, receive, send_all};
 
 /// An open connection. The locks guard the socket and the callers' channels, and are not held while waiting.
 #[derive(Debug)]
@@ -25,6 +25,8 @@ pub(super) struct Connection {
     writing: Mutex<()>,
     pending: Mutex<PendingCalls>,
     sequence: AtomicU32,
+    /// From the handshake. A takeover ends the connection, so it cannot change.
+    format_version: OnceLock<u32>,
     /// The keeper's protocol version, if a mismatch ended the connection.
     unsupported_version: OnceLock<u8>,
 }
@@ -56,14 +58,19 @@ impl Connection {
             writing: Mutex::new(()),
             pending: Mutex::new(Some(HashMap::new())),
             sequence: AtomicU32::new(1),
+            format_version: OnceLock::new(),
             unsupported_version: OnceLock::new(),
         })
     }
 
-    /// Performs the `Hello` handshake. The reader thread must already be running.
-    pub(super) fn handshake(&self) -> Result<Welcome, KeeperError> {
+    /// Performs the `Hello` handshake once, and returns the keeper's format version. The reader thread must already be
+    /// running.
+    pub(super) fn handshake(&self) -> Result<u32, KeeperError> {
+        if let Some(version) = self.format_version.get() {
+            return Ok(*version);
+        }
         match self.call(&Request::Hello)?.response {
-            Response::Welcome(welcome) => Ok(welcome),
+            Response::Welcome(welcome) => Ok(*self.format_version.get_or_init(|| welcome.format_version)),
             other => Err(unexpected(&other)),
         }
     }

@@ -290,7 +290,7 @@ impl Keeper {
     }
 
     pub(super) fn format_version(&self) -> Result<u32, KeeperError> {
-        Ok(self.shared.connection()?.handshake()?.format_version)
+        self.shared.connection()?.handshake()
     }
 
     pub(super) fn call_expecting_done(&self, request: &Request) -> Result<(), KeeperError> {
