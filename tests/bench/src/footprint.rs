@@ -23,6 +23,13 @@ pub(crate) fn resident_kib(pid: &str) -> u64 {
     field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmRSS:")
 }
 
+/// Returns the anonymous and the file-backed part of a process's resident set in KiB. Shared memory counts as anonymous,
+/// because the kernel cannot drop it.
+pub(crate) fn resident_parts_kib(pid: &str) -> (u64, u64) {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    (field(&status, "RssAnon:") + field(&status, "RssShmem:"), field(&status, "RssFile:"))
+}
+
 /// Returns the highest resident set size of a process in KiB, since it started or since `clear_refs` reset the value.
 pub(crate) fn peak_resident_kib(pid: &str) -> u64 {
     field(&fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default(), "VmHWM:")

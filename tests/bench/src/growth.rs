@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Engine, HttpPoller, Swarm};
 
-use crate::footprint::{engine_processes, mib, resident_kib, settle};
+use crate::footprint::{engine_processes, mib, resident_parts_kib, settle};
 use crate::measurement::wait_containers;
 use crate::table::Row;
 
 const IDLE: Row = Row { name: "idle manager with its helper processes, RSS", unit: "MiB", target: "at most 35" };
+const IDLE_ANONYMOUS: Row = Row { name: "idle manager, anonymous part of RSS", unit: "MiB", target: "" };
+const IDLE_FILES: Row = Row { name: "idle manager, file-backed part of RSS", unit: "MiB", target: "" };
 const REPLICA_FEW: Row = Row { name: "CPU to add a replica behind 20 ports", unit: "ms", target: "" };
 const REPLICA_MANY: Row = Row { name: "CPU to add a replica behind 2,000 ports", unit: "ms", target: "at most 50" };
 const PUBLISH: Row = Row { name: "CPU to publish 10,001 UDP ports", unit: "s", target: "at most 1" };
@@ -24,7 +26,10 @@ pub(crate) fn idle(engine: Engine) -> Vec<(Row, f64)> {
     let registry = swarm.start_registry();
     swarm.cli_ok(&format!("pull {}", registry.push_shell("shell", "1")));
     park_timeout(Duration::from_secs(15));
-    vec![(IDLE, mib(engine_processes(engine, &swarm).iter().map(|pid| resident_kib(pid)).sum()))]
+    let parts: Vec<_> = engine_processes(engine, &swarm).iter().map(|pid| resident_parts_kib(pid)).collect();
+    let anonymous = mib(parts.iter().map(|(anonymous, _)| anonymous).sum());
+    let files = mib(parts.iter().map(|(_, files)| files).sum());
+    vec![(IDLE, anonymous + files), (IDLE_ANONYMOUS, anonymous), (IDLE_FILES, files)]
 }
 
 pub(crate) fn growth(engine: Engine) -> Vec<(Row, f64)> {
