@@ -14,10 +14,10 @@ use std::time::Instant;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::libc::{EINVAL, ENOENT, EOPNOTSUPP, EXFULL};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::SortedSet;
 
 use super::ebpf::{FlowTable, MeshFlows, attach_reply_program};
-use super::firewall::{REFUSED, ReplyHook, Transaction, VIP_TABLE, VIPS, container_rules};
+use super::firewall::{ReplyHook, Transaction, VIP_TABLE, Vips, container_rules};
 use super::limits::{PORT_WAIT, PORT_WAIT_MAX};
 use super::netlink::{
     Channel, Namespace, Reaper, Rejection, RouteChannel, SparePool, TunQueue, chains, commit, generation,
@@ -155,17 +155,8 @@ impl Executor {
     }
 
     /// Reads the translations from the virtual IP table in a container's namespace.
-    pub(super) fn translations_inside(
-        &mut self,
-        container: &str,
-        namespace: &Path,
-    ) -> io::Result<SortedMap<IpAddr, Vec<IpAddr>>> {
-        let channel = self.container_socket(container, namespace)?;
-        let mut found = SortedMap::new();
-        for ((_, vips), (_, refused)) in VIPS.into_iter().zip(REFUSED) {
-            found.extend(translations(channel, VIP_TABLE, (vips, refused))?);
-        }
-        Ok(found)
+    pub(super) fn translations_inside(&mut self, container: &str, namespace: &Path) -> io::Result<Vips> {
+        translations(self.container_socket(container, namespace)?)
     }
 
     /// Returns the nftables socket of a container's namespace, opening it if necessary.

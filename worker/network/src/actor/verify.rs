@@ -53,7 +53,7 @@ const CHECKS: [(Depth, Check); 8] = [
     (Depth::Quick, |actor, _| actor.each_path(|path| path.poll_ipsec_policies()).map(|_| Vec::new())),
     (Depth::Full, verify_mesh),
     (Depth::Full, |actor, _| actor.verify_peers()),
-    (Depth::Full, |actor, _| Ok(actor.each_path(|path| path.verify_vips())?.concat())),
+    (Depth::Full, |actor, trigger| Ok(actor.each_path(|path| path.verify_vips(trigger))?.concat())),
 ];
 
 /// The mesh checks its tc filters by replacing them. That must not count as a change, or every verification would be full.

@@ -16,16 +16,14 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 
 use super::DataPath;
+use super::verify::Trigger;
 use crate::config::Mechanism;
 use crate::ebpf::Notifier;
 use crate::executor::Executor;
-use crate::firewall::ResolverPorts;
+use crate::firewall::{ResolverPorts, Vips};
 use crate::netlink::namespace_cookie;
 use crate::plan::OverlayRecord;
 use crate::{NetworkError, NetworkKind, NetworkScope, ResolverSockets, VirtualService};
-
-/// Maps each virtual IP to its sorted backends. Connections are refused if the list is empty.
-pub(super) type Vips = SortedMap<IpAddr, Vec<IpAddr>>;
 
 /// The desired virtual IP state and the backend that applies it.
 #[derive(Debug)]
@@ -78,7 +76,12 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
     /// Sets up ping replies for virtual IPs on the bridges of `networks`, if nothing in the namespaces handles them.
     fn update_ping_responders(&mut self, networks: &[&OverlayRecord], executor: &mut Executor);
     /// Reads the kernel state back and repairs it. Returns the differences found.
-    fn verify(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<Vec<String>, NetworkError>;
+    fn verify(
+        &mut self,
+        desired: &DesiredVips,
+        executor: &mut Executor,
+        trigger: Trigger,
+    ) -> Result<Vec<String>, NetworkError>;
     /// Returns the virtual IPs programmed in the kernel, by container.
     fn read_back(
         &mut self,
@@ -212,11 +215,11 @@ impl DataPath<'_> {
     }
 
     /// Verifies and repairs the virtual IP translations. Returns the differences found.
-    pub(super) fn verify_vips(&mut self) -> Result<Vec<String>, NetworkError> {
+    pub(super) fn verify_vips(&mut self, trigger: Trigger) -> Result<Vec<String>, NetworkError> {
         if !self.vip_state.desired.vips_known {
             return Ok(Vec::new());
         }
-        self.vip_state.translator.verify(&self.vip_state.desired, self.executor)
+        self.vip_state.translator.verify(&self.vip_state.desired, self.executor, trigger)
     }
 
     /// Removes the translation backend during teardown.

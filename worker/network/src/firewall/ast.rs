@@ -94,6 +94,8 @@ pub(crate) enum SetKind {
     Addresses(IpFamily),
     /// Address -> chain.
     AddressChains(IpFamily),
+    /// Address and index -> address.
+    AddressSlots(IpFamily),
     /// Pairs of interface indexes, which rules add.
     LinkPairs,
 }
@@ -111,6 +113,7 @@ pub(crate) enum Key {
     Port(PortProtocol, u16),
     AddressPort(IpAddr, PortProtocol, u16),
     Address(IpAddr),
+    AddressSlot(IpAddr, u32),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,6 +121,7 @@ pub(crate) enum ElementValue {
     None,
     Chain(String),
     Port(u16),
+    Address(IpAddr),
     Target(IpAddr, u16),
 }
 
@@ -205,8 +209,8 @@ pub(crate) enum Action {
     /// DNATs connections to these addresses round-robin, and to the port that a map gives for the protocol and port.
     /// All must be in one IP family.
     Balance(Vec<IpAddr>, &'static str),
-    /// DNATs each connection to a random one of these addresses and keeps the port. All must be in one IP family.
-    BalanceAddresses(Vec<IpAddr>),
+    /// DNATs to the address that a map gives for the destination and a random index below this count. Keeps the port.
+    TranslateToSlot(IpFamily, &'static str, u32),
     /// DNATs to a fixed address and port.
     Translate(Ipv4Addr, u16),
     /// Rewrites the destination port statelessly.
@@ -262,10 +266,10 @@ impl Action {
     /// Returns the IP family of the DNAT targets, or `None` if the action is not a DNAT.
     pub(crate) fn dnat_family(&self) -> Option<IpFamily> {
         match self {
-            Self::TranslateTo(family, _) | Self::TranslateAddressTo(family, _) => Some(*family),
-            Self::Balance(addresses, _) | Self::BalanceAddresses(addresses) => {
-                addresses.first().map(|address| IpFamily::of(*address))
+            Self::TranslateTo(family, _) | Self::TranslateAddressTo(family, _) | Self::TranslateToSlot(family, ..) => {
+                Some(*family)
             }
+            Self::Balance(addresses, _) => addresses.first().map(|address| IpFamily::of(*address)),
             Self::Translate(..) => Some(IpFamily::V4),
             _ => None,
         }
@@ -360,7 +364,8 @@ impl fmt::Display for SetKind {
             | Self::PortPorts
             | Self::PortTargets(_)
             | Self::AddressPortTargets(_)
-            | Self::AddressChains(_) => "map",
+            | Self::AddressChains(_)
+            | Self::AddressSlots(_) => "map",
         })
     }
 }
@@ -373,10 +378,12 @@ impl fmt::Display for Element {
                 write!(out, "{address} . {} . {port}", protocol_name(protocol))?;
             }
             Key::Address(address) => write!(out, "{address}")?,
+            Key::AddressSlot(address, slot) => write!(out, "{address} . {slot}")?,
         }
         match &self.value {
             ElementValue::None => Ok(()),
             ElementValue::Chain(chain) => write!(out, " : goto {chain}"),
+            ElementValue::Address(address) => write!(out, " : {address}"),
             ElementValue::Port(port) => write!(out, " : {port}"),
             ElementValue::Target(address, port) => write!(out, " : {address} . {port}"),
         }
@@ -454,10 +461,12 @@ impl fmt::Display for Action {
                 write!(out, "dnat {family} to {family} daddr . meta l4proto . th dport map @{map}")
             }
             Self::Balance(addresses, ports) => {
-                print_balance(out, "inc", addresses)?;
+                print_balance(out, addresses)?;
                 write!(out, " : meta l4proto . th dport map @{ports}")
             }
-            Self::BalanceAddresses(addresses) => print_balance(out, "random", addresses),
+            Self::TranslateToSlot(family, map, count) => {
+                write!(out, "dnat {family} to {family} daddr . numgen random mod {count} map @{map}")
+            }
             Self::Translate(address, port) => write!(out, "dnat ip to {address}:{port}"),
             Self::WritePort(port) => write!(out, "udp dport set {port}"),
             Self::ZoneFromSourceMac => write!(out, "ct original zone set @ll,80,16"),
@@ -477,9 +486,9 @@ impl fmt::Display for Action {
     }
 }
 
-fn print_balance(out: &mut fmt::Formatter<'_>, mode: &str, addresses: &[IpAddr]) -> fmt::Result {
+fn print_balance(out: &mut fmt::Formatter<'_>, addresses: &[IpAddr]) -> fmt::Result {
     let numbered = addresses.iter().enumerate().map(|(number, address)| format!("{number} : {address}"));
     let numbered: Vec<String> = numbered.collect();
     let family = addresses.first().map_or(IpFamily::V4, |address| IpFamily::of(*address));
-    write!(out, "dnat {family} to numgen {mode} mod {} map {{ {} }}", addresses.len(), numbered.join(", "))
+    write!(out, "dnat {family} to numgen inc mod {} map {{ {} }}", addresses.len(), numbered.join(", "))
 }

@@ -55,4 +55,4 @@ pub(super) use local::LocalRange;
 pub(super) use port_counters::{COUNTER_SETS, counter_chains, counter_rules, counter_table};
 pub(super) use probe_replies::{PROBE_CHAIN, probe_reply_rules};
 pub(super) use service_ports::{FamilyPort, PortGroup, PortKey, REFUSED_PORTS, SERVICES, TARGET_PORTS};
-pub(super) use vip_dnat::{REFUSED, ResolverPorts, VIP_TABLE, VIPS, VipRules};
+pub(super) use vip_dnat::{ResolverPorts, VIP_TABLE, VipSets, Vips, redirect_dns, vip_changes, vip_table};

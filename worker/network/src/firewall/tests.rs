@@ -9,8 +9,10 @@ use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{
     Action, Change, ElementValue, FamilyPort, HostRules, IpFamily, LocalRange, PortGroup, PortKey, PortVerdict,
-    ResolverPorts, Rule, SourceRange, Target, Transaction, TunnelGuard, VipRules,
+    ResolverPorts, Rule, SourceRange, Target, Transaction, TunnelGuard, Vips, vip_changes, vip_table,
 };
+
+const RESOLVER: ResolverPorts = ResolverPorts { udp: 1, tcp: 2 };
 
 /// A model of a kernel table.
 #[derive(Debug, Default, PartialEq)]
@@ -60,9 +62,9 @@ impl Table {
         }
     }
 
-    fn from_vip_rules(rules: &VipRules) -> Self {
+    fn from_vips(vips: &Vips) -> Self {
         let mut table = Self::default();
-        table.commit(&rules.rebuild());
+        table.commit(&vip_table(RESOLVER, vips));
         table
     }
 
@@ -171,27 +173,42 @@ fn port_verdicts(services: &SortedMap<FamilyPort, PortGroup>, count: usize) -> S
     services.keys().filter(|_| count > 0).map(|port_key| (*port_key, list.clone())).collect()
 }
 
-fn vip_rules() -> impl Strategy<Value = VipRules> {
-    let vips = for_both_families(|family| {
+fn vips() -> impl Strategy<Value = Vips> {
+    for_both_families(|family| {
         let one = |third: u8| (1..6u8).prop_map(move |last| address(family, third, last));
         proptest::collection::btree_map(one(1), proptest::collection::vec(one(2), 0..4), 0..6)
             .prop_map(SortedMap::from_iter)
             .boxed()
-    });
-    let resolver = proptest::option::of((1..3u16, 1..3u16).prop_map(|(udp, tcp)| ResolverPorts { udp, tcp }));
-    (resolver, vips).prop_map(|(resolver, vips)| VipRules { resolver, vips })
+    })
+}
+
+#[test]
+fn services_add_no_chains_or_sets_and_a_new_task_changes_one_element() {
+    let services = |count: u8| -> Vips {
+        let tasks = |service| (1..=10).map(|last| address(IpFamily::V4, service, last)).collect();
+        (1..=count).map(|service| (address(IpFamily::V4, 0, service), tasks(service))).collect()
+    };
+    let [few, many] = [1, 200].map(|count| Table::from_vips(&services(count)));
+    assert_eq!(few.chains, many.chains);
+    assert_eq!(few.sets.len(), many.sets.len());
+    let mut replaced = services(200);
+    replaced.get_mut(&address(IpFamily::V4, 0, 7)).unwrap()[9] = address(IpFamily::V4, 7, 11);
+    let steps: Vec<String> = vip_changes(&services(200), &replaced).iter().map(Transaction::to_string).collect();
+    let expected = "delete element inet shoal-names backends { 10.0.0.7 . 9 : 10.0.7.10 }\n\
+        add element inet shoal-names backends { 10.0.0.7 . 9 : 10.0.7.11 }";
+    assert_eq!(steps, [expected]);
 }
 
 proptest! {
     #[test]
-    fn vip_diffs_produce_the_new_table(old in vip_rules(), new in vip_rules()) {
-        let mut table = Table::from_vip_rules(&old);
-        for step in old.difference(&new) {
+    fn vip_diffs_produce_the_new_table(old in vips(), new in vips()) {
+        let mut table = Table::from_vips(&old);
+        for step in vip_changes(&old, &new) {
             table.commit(&step);
         }
-        prop_assert_eq!(&table, &Table::from_vip_rules(&new));
-        table.commit(&old.rebuild());
-        prop_assert_eq!(&table, &Table::from_vip_rules(&old));
+        prop_assert_eq!(&table, &Table::from_vips(&new));
+        table.commit(&vip_table(RESOLVER, &old));
+        prop_assert_eq!(&table, &Table::from_vips(&old));
     }
 
     #[test]

@@ -2,26 +2,23 @@
 //!
 //! A connection to a virtual IP is translated in the client's namespace, so its packets go straight to the task and
 //! keep the client's address. Connections to a virtual IP without backends are rejected immediately.
+//!
+//! The kernel visits every chain in each commit, and searches a list for each set. Services therefore have only map
+//! elements. One map leads from a virtual IP to the chain for its number of backends. That chain draws a slot below the
+//! number, and looks up the virtual IP and the slot in a second map.
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::ast::ElementValue;
 use super::{
     Action, ChainHook, Change, Element, ElementBatch, Family, Hook, IpFamily, Key, Match, Rule, SetKind, Transaction,
 };
-use crate::config::stable_hash;
 
-/// The desired contents of one namespace's table.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct VipRules {
-    /// The ports that the resolver listens on.
-    pub(crate) resolver: Option<ResolverPorts>,
-    /// Maps each virtual IP to its backends. If the list is empty, connections are refused.
-    pub(crate) vips: SortedMap<IpAddr, Vec<IpAddr>>,
-}
+/// Maps each virtual IP to its sorted backends. Connections are refused if the list is empty.
+pub(crate) type Vips = SortedMap<IpAddr, Vec<IpAddr>>;
 
 /// The ephemeral ports of the resolver on 127.0.0.11 in the namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,70 +35,105 @@ impl ResolverPorts {
 /// The namespace belongs to one container, so the table name needs no tag.
 pub(crate) const VIP_TABLE: &str = "shoal-names";
 const RESOLVING: &str = "resolving";
-/// The names, per IP family, of the map of virtual IPs with backends and the set of rejected ones.
-pub(crate) const VIPS: [(IpFamily, &str); 2] = [(IpFamily::V4, "vips"), (IpFamily::V6, "vips6")];
-pub(crate) const REFUSED: [(IpFamily, &str); 2] = [(IpFamily::V4, "refused"), (IpFamily::V6, "refused6")];
 const DNS: u16 = 53;
 
-impl VipRules {
-    /// Returns a transaction that replaces any existing table of this name.
-    pub(crate) fn rebuild(&self) -> Transaction {
-        let mut changes = vec![Change::Table, Change::TableRemoved, Change::Table];
-        changes.extend(skeleton());
-        changes.extend(VipRules::default().changes(self).into_iter().flatten());
-        transaction(changes)
-    }
+/// The names of one IP family's sets.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct VipSets {
+    /// Maps the virtual IPs with backends to chains, whose names end in `_` and the number of backends.
+    pub(crate) vips: &'static str,
+    /// Maps a virtual IP and a slot to a backend.
+    pub(crate) backends: &'static str,
+    /// The virtual IPs without backends.
+    pub(crate) refused: &'static str,
+}
 
-    /// Returns three transactions that turn this table into `newer`: create the new chains, update the elements that
-    /// refer to chains, and delete the unused chains.
-    ///
-    /// A single transaction could lose a packet, because the kernel activates its rule changes before its element
-    /// changes. For a moment, a new rule would find nothing in its map, and an address would point to a chain without
-    /// rules. A connection that started at that moment would stay untranslated.
-    pub(crate) fn difference(&self, newer: &VipRules) -> [Transaction; 3] {
-        self.changes(newer).map(transaction)
+impl VipSets {
+    pub(crate) fn of(family: IpFamily) -> Self {
+        match family {
+            IpFamily::V4 => Self { vips: "vips", backends: "backends", refused: "refused" },
+            IpFamily::V6 => Self { vips: "vips6", backends: "backends6", refused: "refused6" },
+        }
     }
+}
 
-    /// Returns a transaction that redirects port 53 to the resolver and leaves the rest of the table unchanged.
-    pub(crate) fn redirect_dns(ports: ResolverPorts) -> Transaction {
-        let emptied = Change::ChainEmptied { name: RESOLVING.to_owned() };
-        transaction(std::iter::once(emptied).chain(resolver_rules(&ports)).collect())
-    }
+/// Returns a transaction that replaces any existing table of this name.
+pub(crate) fn vip_table(resolver: ResolverPorts, vips: &Vips) -> Transaction {
+    let mut changes = vec![Change::Table, Change::TableRemoved, Change::Table];
+    changes.extend(skeleton());
+    changes.extend(resolver_rules(resolver));
+    changes.extend(vip_changes(&Vips::new(), vips).into_iter().flat_map(|step| step.changes));
+    transaction(changes)
+}
 
-    fn changes(&self, newer: &VipRules) -> [Vec<Change>; 3] {
-        let mut prepared = Vec::new();
-        if self.resolver != newer.resolver {
-            prepared.push(Change::ChainEmptied { name: RESOLVING.to_owned() });
-            prepared.extend(newer.resolver.iter().flat_map(resolver_rules));
-        }
-        let mut batch = ElementBatch::default();
-        let mut chains_removed = Vec::new();
-        for (vip, tasks) in &self.vips {
-            if newer.vips.get(vip) == Some(tasks) {
-                continue;
-            }
-            if tasks.is_empty() {
-                batch.removed(of_family(REFUSED, *vip), Element::new(Key::Address(*vip)));
-            } else {
-                batch.removed(of_family(VIPS, *vip), element(*vip, tasks));
-                chains_removed.push(Change::ChainRemoved { name: chain_name(*vip, tasks) });
-            }
-        }
-        for (vip, tasks) in &newer.vips {
-            if self.vips.get(vip) == Some(tasks) {
-                continue;
-            }
-            if tasks.is_empty() {
-                batch.added(of_family(REFUSED, *vip), Element::new(Key::Address(*vip)));
-                continue;
-            }
-            let chain = chain_name(*vip, tasks);
-            prepared.push(Change::Chain { name: chain.clone(), hook: None });
-            prepared.push(rule(&chain, Vec::new(), Action::BalanceAddresses(tasks.clone())));
-            batch.added(of_family(VIPS, *vip), element(*vip, tasks));
-        }
-        [prepared, batch.changes().collect(), chains_removed]
+/// Returns a transaction that redirects port 53 to the resolver and leaves the rest of the table unchanged.
+pub(crate) fn redirect_dns(resolver: ResolverPorts) -> Transaction {
+    let emptied = Change::ChainEmptied { name: RESOLVING.to_owned() };
+    transaction(std::iter::once(emptied).chain(resolver_rules(resolver)).collect())
+}
+
+/// Returns up to three transactions that change the table's virtual IPs: create the new chains, update the elements,
+/// and delete the unused chains.
+///
+/// A single transaction could lose a packet, because the kernel does not activate its rules and its elements together.
+/// For a moment, an address would point to a chain without rules. A connection that started at that moment would stay
+/// untranslated.
+pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
+    let old_chains = backend_counts(old);
+    let new_chains = backend_counts(new);
+    let mut prepared = Vec::new();
+    for &(family, count) in new_chains.iter().filter(|chain| !old_chains.contains(chain)) {
+        let name = chain_name(family, count);
+        let draw =
+            |count| rule(&name, Vec::new(), Action::TranslateToSlot(family, VipSets::of(family).backends, count));
+        // The second rule is for a packet whose slot is deleted between its two lookups.
+        prepared.extend([Change::Chain { name: name.clone(), hook: None }, draw(count), draw(1)]);
     }
+    let mut batch = ElementBatch::default();
+    for (vip, tasks) in old {
+        elements_only_in(*vip, tasks, new.get(vip), &mut |set, element| batch.removed(set, element));
+    }
+    for (vip, tasks) in new {
+        elements_only_in(*vip, tasks, old.get(vip), &mut |set, element| batch.added(set, element));
+    }
+    let unused = old_chains.iter().filter(|chain| !new_chains.contains(chain));
+    let removed = unused.map(|&(family, count)| Change::ChainRemoved { name: chain_name(family, count) }).collect();
+    let steps = [prepared, batch.changes().collect(), removed];
+    steps.into_iter().filter(|changes| !changes.is_empty()).map(transaction).collect()
+}
+
+/// Passes on each element, with its set, that a virtual IP has with the backends `tasks` but not with `other`.
+fn elements_only_in(
+    vip: IpAddr,
+    tasks: &[IpAddr],
+    other: Option<&Vec<IpAddr>>,
+    found: &mut dyn FnMut(&'static str, Element),
+) {
+    let family = IpFamily::of(vip);
+    let sets = VipSets::of(family);
+    if other.map(Vec::len) != Some(tasks.len()) {
+        let element = Element::new(Key::Address(vip));
+        if tasks.is_empty() {
+            found(sets.refused, element);
+        } else {
+            found(sets.vips, element.with(ElementValue::Chain(chain_name(family, tasks.len() as u32))));
+        }
+    }
+    for (slot, task) in tasks.iter().enumerate() {
+        if other.and_then(|other| other.get(slot)) != Some(task) {
+            found(sets.backends, Element::new(Key::AddressSlot(vip, slot as u32)).with(ElementValue::Address(*task)));
+        }
+    }
+}
+
+/// Returns the numbers of backends that need a chain.
+fn backend_counts(vips: &Vips) -> SortedSet<(IpFamily, u32)> {
+    let served = vips.iter().filter(|(_, tasks)| !tasks.is_empty());
+    served.map(|(vip, tasks)| (IpFamily::of(*vip), tasks.len() as u32)).collect()
+}
+
+fn chain_name(family: IpFamily, count: u32) -> String {
+    format!("{family}_one_of_{count}")
 }
 
 fn skeleton() -> Vec<Change> {
@@ -115,10 +147,12 @@ fn skeleton() -> Vec<Change> {
         base("opening", Hook::Output, -100, true),
         rule("opening", vec![Match::Ipv4, to_resolver()], Action::Jump(RESOLVING.to_owned())),
     ];
-    for ((family, vips), (_, refused)) in VIPS.into_iter().zip(REFUSED) {
+    for family in IpFamily::BOTH {
+        let VipSets { vips, backends, refused } = VipSets::of(family);
         let among = || vec![family.packet_match(), Match::DestinationAmong(family, refused), Match::New];
         changes.extend([
             Change::Set { name: vips, kind: SetKind::AddressChains(family) },
+            Change::Set { name: backends, kind: SetKind::AddressSlots(family) },
             Change::Set { name: refused, kind: SetKind::Addresses(family) },
             rule("refusing", [among(), vec![tcp()]].concat(), Action::Reset),
             rule("refusing", among(), Action::Unreachable),
@@ -128,12 +162,7 @@ fn skeleton() -> Vec<Change> {
     changes
 }
 
-fn of_family(sets: [(IpFamily, &'static str); 2], address: IpAddr) -> &'static str {
-    let [(_, of_ipv4), (_, of_ipv6)] = sets;
-    if address.is_ipv4() { of_ipv4 } else { of_ipv6 }
-}
-
-fn resolver_rules(ports: &ResolverPorts) -> [Change; 2] {
+fn resolver_rules(ports: ResolverPorts) -> [Change; 2] {
     [(PortProtocol::Udp, ports.udp), (PortProtocol::Tcp, ports.tcp)].map(|(protocol, port)| {
         let matches = vec![Match::Transport(protocol), Match::DestinationPort(DNS)];
         rule(RESOLVING, matches, Action::Translate(ResolverPorts::ADDRESS, port))
@@ -150,22 +179,6 @@ fn to_resolver() -> Match {
 
 fn rule(chain: &str, matches: Vec<Match>, action: Action) -> Change {
     Change::Rule(Rule { chain: chain.to_owned(), matches, action })
-}
-
-fn element(vip: IpAddr, tasks: &[IpAddr]) -> Element {
-    Element::new(Key::Address(vip)).with(ElementValue::Chain(chain_name(vip, tasks)))
-}
-
-/// Returns a chain name that is specific to the set of tasks. It has at most 27 characters, which the limit on elements
-/// per message relies on. If two sets of one address, or two IPv6 addresses, collide, the kernel rejects the update and
-/// the table is rebuilt.
-fn chain_name(vip: IpAddr, tasks: &[IpAddr]) -> String {
-    let text: String = tasks.iter().map(|task| format!("{task} ")).collect();
-    let name = match vip {
-        IpAddr::V4(vip) => vip.to_string().replace('.', "_"),
-        IpAddr::V6(vip) => format!("{:015x}", stable_hash(&vip.octets()) >> 4),
-    };
-    format!("to_{name}_{:08x}", stable_hash(text.as_bytes()) as u32)
 }
 
 fn transaction(changes: Vec<Change>) -> Transaction {

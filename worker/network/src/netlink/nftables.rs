@@ -140,6 +140,10 @@ fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
         }
         SetKind::Addresses(family) => key_of_address(family, None),
         SetKind::AddressChains(family) => key_of_address(family, Some((DATA_VERDICT, 16))),
+        SetKind::AddressSlots(family) => {
+            let (address, length) = address_type(family);
+            (address << 6 | TYPE_MARK, length + 4, Some((address, length)))
+        }
         SetKind::LinkPairs => (TYPE_LINK_PAIR, 8, None),
     };
     let flags = match (kind, data) {
@@ -181,6 +185,7 @@ fn element(element: &Element) -> DefaultNla {
     match &element.value {
         ElementValue::None => {}
         ElementValue::Chain(chain) => members.push(nest(2, &[expression::verdict(VERDICT_GOTO, Some(chain))])),
+        ElementValue::Address(address) => members.push(nest(2, &[bytes(1, &expression::octets(*address))])),
         ElementValue::Port(port) => members.push(nest(2, &[bytes(1, &port.to_be_bytes())])),
         ElementValue::Target(address, port) => {
             members.push(nest(2, &[bytes(1, &expression::target(*address, *port))]));
@@ -192,8 +197,11 @@ fn element(element: &Element) -> DefaultNla {
 /// Encodes a key. Each field is padded to whole registers.
 fn key(key: Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
-    if let Key::Address(address) | Key::AddressPort(address, ..) = key {
+    if let Key::Address(address) | Key::AddressPort(address, ..) | Key::AddressSlot(address, _) = key {
         bytes.extend(expression::octets(address));
+    }
+    if let Key::AddressSlot(_, slot) = key {
+        bytes.extend(slot.to_ne_bytes());
     }
     if let Key::Port(protocol, port) | Key::AddressPort(_, protocol, port) = key {
         bytes.extend([expression::protocol_number(protocol), 0, 0, 0]);
@@ -230,5 +238,7 @@ const DATA_VERDICT: u32 = 0xffff_ff00;
 const TYPE_PORT: u32 = (12 << 6) | 13;
 /// `inet_service`.
 const TYPE_SERVICE: u32 = 13;
+/// `mark`, a 32-bit number in host byte order. `nft` cannot list a plain integer in a compound key.
+const TYPE_MARK: u32 = 19;
 /// iface_index . iface_index.
 const TYPE_LINK_PAIR: u32 = (20 << 6) | 20;

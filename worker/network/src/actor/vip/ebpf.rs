@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 
-use super::super::verify::compare;
+use super::super::verify::{Trigger, compare};
 use super::nftables::NftablesTranslator;
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
 use crate::ebpf::{
@@ -21,7 +21,7 @@ use crate::ebpf::{
     remove_programs,
 };
 use crate::executor::Executor;
-use crate::firewall::VipRules;
+use crate::firewall::vip_table;
 use crate::plan::OverlayRecord;
 use crate::{MacAddress, NetworkError, NetworkScope};
 
@@ -69,17 +69,17 @@ impl EbpfTranslator {
         Ok(())
     }
 
-    /// Updates the nftables tables of namespaces that use SCTP. A failure in one does not stop the others.
+    /// Updates the nftables tables of namespaces that use SCTP.
     fn update_sctp_rules(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
         let sctp_cookies = self.programs.sctp_namespaces().map_err(failed("list the namespaces that use SCTP"))?;
-        let mut outcome = Ok(());
+        let mut users = Vec::new();
         for (container, netns) in &desired.namespaces {
             if netns.cookie.is_some_and(|cookie| sctp_cookies.contains(&cookie)) {
                 self.stale_tables.remove(container);
-                outcome = outcome.and(self.nftables.update((container, netns), desired, executor));
+                users.push((container.as_str(), netns));
             }
         }
-        outcome
+        self.nftables.update(&users, desired, executor)
     }
 
     /// Removes the virtual IPs from a previous run's tables. The tables stay, so that established connections keep
@@ -88,7 +88,7 @@ impl EbpfTranslator {
         while let Some(container) = self.stale_tables.first().cloned() {
             if let Some(netns) = desired.namespaces.get(&container) {
                 // Keep one NAT rule; without any, the kernel stops tracking connections in this namespace.
-                let empty = VipRules { resolver: Some(netns.resolver), ..VipRules::default() }.rebuild();
+                let empty = vip_table(netns.resolver, &Vips::new());
                 executor.commit_inside(&container, &netns.namespace, &empty).map_err(|failure| {
                     let step = format!("clear the virtual IP table of {container}");
                     NetworkError::Kernel { step, source: failure.error }
@@ -211,7 +211,12 @@ impl VipTranslator for EbpfTranslator {
         }
     }
 
-    fn verify(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<Vec<String>, NetworkError> {
+    fn verify(
+        &mut self,
+        desired: &DesiredVips,
+        executor: &mut Executor,
+        trigger: Trigger,
+    ) -> Result<Vec<String>, NetworkError> {
         let read = || failed("read the virtual IP maps");
         let found = self.programs.vips().map_err(read())?;
         let (actual, backends) = (found.sets(), backend_map(desired));
@@ -236,7 +241,7 @@ impl VipTranslator for EbpfTranslator {
         }
         self.programs.perform(&missing).map_err(failed("register namespaces"))?;
         self.update_sctp_rules(desired, executor)?;
-        differences.extend(self.nftables.verify(desired, executor)?);
+        differences.extend(self.nftables.verify(desired, executor, trigger)?);
         Ok(differences)
     }
 

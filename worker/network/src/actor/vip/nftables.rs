@@ -5,14 +5,15 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
 
-use super::super::verify::compare;
+use super::super::verify::{Trigger, compare};
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
 use crate::ebpf::{EbpfError, Notifier, remove_programs, remove_vip_programs};
 use crate::executor::Executor;
-use crate::firewall::VipRules;
+use crate::firewall::{ResolverPorts, Transaction, redirect_dns, vip_changes, vip_table};
 use crate::plan::OverlayRecord;
 use crate::{NetworkError, NetworkScope};
 
@@ -20,49 +21,97 @@ use crate::{NetworkError, NetworkScope};
 #[derive(Debug)]
 pub(super) struct NftablesTranslator {
     exec_root: PathBuf,
-    /// The rules in the kernel, by container. If a container has no entry, its rules are unknown.
-    applied: HashMap<String, VipRules>,
-    /// Each namespace's ruleset generation when its table was last verified.
-    generations: HashMap<String, Option<u32>>,
+    /// The tables in the kernel, by container. If a container has no entry, its table is unknown.
+    applied: HashMap<String, AppliedTable>,
     /// Whether a previous run may have left eBPF programs attached.
     stale_programs: bool,
+}
+
+#[derive(Debug)]
+struct AppliedTable {
+    resolver: ResolverPorts,
+    vips: Arc<Vips>,
+    /// The namespace's ruleset generation, unless another process has committed since the table was built or verified.
+    generation: Option<u32>,
+}
+
+/// A change of virtual IPs. It is computed once for all namespaces on the same networks, which then share `new`.
+struct VipUpdate {
+    old: Arc<Vips>,
+    new: Arc<Vips>,
+    steps: Vec<Transaction>,
+}
+
+impl VipUpdate {
+    fn to(vips: Vips) -> Self {
+        let new = Arc::new(vips);
+        Self { old: Arc::clone(&new), new, steps: Vec::new() }
+    }
+
+    fn steps_from(&mut self, old: Arc<Vips>) -> &[Transaction] {
+        if self.old != old {
+            self.steps = vip_changes(&old, &self.new);
+        }
+        // Equal pointers make the next comparison free.
+        self.old = old;
+        &self.steps
+    }
 }
 
 impl NftablesTranslator {
     pub(super) fn new(exec_root: PathBuf, scope: NetworkScope) -> Self {
         // The local scope never had eBPF programs for virtual IPs.
         let stale_programs = scope == NetworkScope::Swarm;
-        Self { exec_root, applied: HashMap::new(), generations: HashMap::new(), stale_programs }
+        Self { exec_root, applied: HashMap::new(), stale_programs }
     }
 
-    /// Brings one namespace's table to the desired state.
+    /// Brings these containers' tables to the desired state. A failure in one does not stop the others.
     pub(super) fn update(
         &mut self,
-        (container, netns): (&str, &ContainerNetns),
+        namespaces: &[(&str, &ContainerNetns)],
         desired: &DesiredVips,
         executor: &mut Executor,
     ) -> Result<(), NetworkError> {
-        let rules = VipRules { resolver: Some(netns.resolver), vips: desired.vips_of(netns) };
-        if let Some(applied) = self.applied.remove(container) {
-            let mut steps = applied.difference(&rules).into_iter();
-            if steps.all(|step| executor.commit_inside(container, &netns.namespace, &step).is_ok()) {
-                self.applied.insert(container.to_owned(), rules);
+        let mut updates = HashMap::new();
+        let mut outcome = Ok(());
+        for &(container, netns) in namespaces {
+            let update = updates.entry(&netns.networks).or_insert_with(|| VipUpdate::to(desired.vips_of(netns)));
+            let updated = self.update_table(container, netns, update, executor);
+            let step = || format!("create the virtual IP table of {container}");
+            outcome = outcome.and(updated.map_err(|source| NetworkError::Kernel { step: step(), source }));
+        }
+        outcome
+    }
+
+    fn update_table(
+        &mut self,
+        container: &str,
+        netns: &ContainerNetns,
+        update: &mut VipUpdate,
+        executor: &mut Executor,
+    ) -> std::io::Result<()> {
+        let vips = Arc::clone(&update.new);
+        if let Some(applied) = self.applied.remove(container).filter(|applied| applied.resolver == netns.resolver) {
+            let steps = update.steps_from(applied.vips);
+            if steps.iter().all(|step| executor.commit_inside(container, &netns.namespace, step).is_ok()) {
+                let generation = applied.generation.map(|known| known.wrapping_add(steps.len() as u32));
+                self.applied.insert(container.to_owned(), AppliedTable { vips, generation, ..applied });
                 return Ok(());
             }
             tracing::warn!(container, "the virtual IP table was modified externally; rebuilding it");
         }
-        executor.commit_inside(container, &netns.namespace, &rules.rebuild()).map_err(|failure| {
-            NetworkError::Kernel { step: format!("create the virtual IP table of {container}"), source: failure.error }
-        })?;
-        self.applied.insert(container.to_owned(), rules);
+        let generation = executor.generation_inside(container, &netns.namespace)?.map(|known| known.wrapping_add(1));
+        let table = vip_table(netns.resolver, &vips);
+        executor.commit_inside(container, &netns.namespace, &table).map_err(|failure| failure.error)?;
+        self.applied.insert(container.to_owned(), AppliedTable { resolver: netns.resolver, vips, generation });
         Ok(())
     }
 }
 
 impl VipTranslator for NftablesTranslator {
     fn set_vips(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<(), NetworkError> {
-        let all = desired.namespaces.iter();
-        all.map(|(container, netns)| self.update((container, netns), desired, executor)).fold(Ok(()), Result::and)?;
+        let all: Vec<_> = desired.namespaces.iter().map(|(container, netns)| (container.as_str(), netns)).collect();
+        self.update(&all, desired, executor)?;
         if self.stale_programs {
             // The programs for published ports are pinned next to these, and are still in use.
             remove_vip_programs(&self.exec_root).map_err(removal_failed)?;
@@ -80,17 +129,16 @@ impl VipTranslator for NftablesTranslator {
         let Some(netns) = desired.namespaces.get(container) else { return Ok(()) };
         if netns.inherited && !desired.vips_known {
             // The previous run's table keeps translating until the virtual IPs are set.
-            let resolver = VipRules::redirect_dns(netns.resolver);
+            let resolver = redirect_dns(netns.resolver);
             if executor.commit_inside(container, &netns.namespace, &resolver).is_ok() {
                 return Ok(());
             }
         }
-        self.update((container, netns), desired, executor)
+        self.update(&[(container, netns)], desired, executor)
     }
 
     fn remove_namespace(&mut self, container: &str, _: Option<&ContainerNetns>, executor: &mut Executor) {
         self.applied.remove(container);
-        self.generations.remove(container);
         executor.close_inside(container);
     }
 
@@ -102,28 +150,31 @@ impl VipTranslator for NftablesTranslator {
         // Echo requests are translated like any other packet.
     }
 
-    fn verify(&mut self, desired: &DesiredVips, executor: &mut Executor) -> Result<Vec<String>, NetworkError> {
+    fn verify(
+        &mut self,
+        desired: &DesiredVips,
+        executor: &mut Executor,
+        trigger: Trigger,
+    ) -> Result<Vec<String>, NetworkError> {
         let mut differences = Vec::new();
         for (container, netns) in &desired.namespaces {
-            if !self.applied.contains_key(container) {
-                continue;
-            }
+            let Some(applied) = self.applied.get_mut(container) else { continue };
             let read =
                 |source| NetworkError::Kernel { step: format!("read the virtual IP table of {container}"), source };
             let now = executor.generation_inside(container, &netns.namespace).map_err(read)?;
-            if self.generations.get(container) == Some(&now) {
+            // Reading every table after each of this thread's own changes would hold up the next change.
+            if now == applied.generation && trigger == Trigger::Periodic {
                 continue;
             }
             let actual = executor.translations_inside(container, &netns.namespace).map_err(read)?;
+            applied.generation = now;
             let name = |vip: &IpAddr| format!("virtual address {vip} in container {container}");
             let found = compare(&desired.vips_of(netns), &actual, name, IpAddr::to_string);
             if !found.is_empty() {
                 differences.extend(found);
                 self.applied.remove(container);
-                self.update((container, netns), desired, executor)?;
+                self.update(&[(container, netns)], desired, executor)?;
             }
-            let now = executor.generation_inside(container, &netns.namespace).map_err(read)?;
-            self.generations.insert(container.clone(), now);
         }
         Ok(differences)
     }

@@ -20,7 +20,7 @@ use super::super::attribute::values;
 use super::super::channel::Channel;
 use super::LIST_ELEMENT;
 use super::expression::protocol_number;
-use crate::firewall::{PortKey, Target};
+use crate::firewall::{IpFamily, PortKey, Target, VIP_TABLE, VipSets, Vips};
 
 /// The attributes of a set element, and its flag for the end of an interval.
 const ELEMENT_KEY: u16 = 1;
@@ -36,18 +36,34 @@ pub(crate) struct Counter {
     pub(crate) bytes: u64,
 }
 
-/// Returns the sorted backends of each virtual IP. `sets` names the map of addresses with backends and the set of
-/// rejected addresses.
-pub(crate) fn translations(
-    channel: &mut Channel,
-    table: &str,
-    sets: (&str, &str),
-) -> io::Result<SortedMap<IpAddr, Vec<IpAddr>>> {
-    read_backends(channel, table, sets, address_of)
+/// Returns the backends of each virtual IP in a container's table, in the order of their slots.
+pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
+    let references = references_of_chains(channel, VIP_TABLE)?;
+    let mut found = Vips::new();
+    for sets in IpFamily::BOTH.map(VipSets::of) {
+        let read_slot = |(key, data): (DataAttribute, Option<DataAttribute>)| {
+            let DataAttribute::Value(bytes) = key else { return None };
+            let (vip, slot) = bytes.split_last_chunk()?;
+            Some(((address_in(vip)?, u32::from_ne_bytes(*slot)), address_of(&data?)?))
+        };
+        let slots: SortedMap<(IpAddr, u32), IpAddr> =
+            elements(channel, VIP_TABLE, sets.backends)?.into_iter().filter_map(read_slot).collect();
+        let read_vip = |(key, data): (DataAttribute, Option<DataAttribute>)| {
+            let vip = address_of(&key)?;
+            let chain = chain_of(data.as_ref()?).filter(|chain| references.contains_key(*chain))?;
+            let count: u32 = chain.rsplit('_').next()?.parse().ok()?;
+            Some((vip, slots.range((vip, 0)..(vip, count)).map(|(_, task)| *task).collect()))
+        };
+        found.extend(elements(channel, VIP_TABLE, sets.vips)?.into_iter().filter_map(read_vip));
+        for (key, _) in elements(channel, VIP_TABLE, sets.refused)? {
+            found.extend(address_of(&key).map(|vip| (vip, Vec::new())));
+        }
+    }
+    Ok(found)
 }
 
-/// Returns the sorted targets of each published port. `sets` is as for [`translations`], for one IP family, and
-/// `target_ports` names the map of the tasks' ports.
+/// Returns the sorted targets of each published port. `sets` names one IP family's map of ports with backends and its
+/// set of rejected ports, and `target_ports` names the map of the tasks' ports.
 pub(crate) fn published(
     channel: &mut Channel,
     table: &str,
@@ -63,7 +79,7 @@ pub(crate) fn published(
         let port = if backends.is_empty() { 0 } else { *ports.get(&key)? };
         Some((key, backends.into_iter().map(|address| (address, port)).collect()))
     };
-    Ok(read_backends(channel, table, sets, port_of)?.into_iter().filter_map(with_port).collect())
+    Ok(read_backends(channel, table, sets)?.into_iter().filter_map(with_port).collect())
 }
 
 /// Returns the entries of a map of individual containers' ports, each with its host address if the key includes one.
@@ -99,22 +115,21 @@ pub(crate) fn element_counters(
     Ok(found.into_iter().collect())
 }
 
-/// Returns the sorted backends of each key in the `forwarded` map, and an empty list for each key in `refused`.
-fn read_backends<K: Ord>(
+/// Returns the sorted backends of each port in the `forwarded` map, and an empty list for each port in `refused`.
+fn read_backends(
     channel: &mut Channel,
     table: &str,
     (forwarded, refused): (&str, &str),
-    key_of: fn(&DataAttribute) -> Option<K>,
-) -> io::Result<SortedMap<K, Vec<IpAddr>>> {
+) -> io::Result<SortedMap<PortKey, Vec<IpAddr>>> {
     let references = references_of_chains(channel, table)?;
     let mut backends = SortedMap::new();
     for (key, _) in elements(channel, table, refused)? {
-        backends.extend(key_of(&key).map(|key| (key, Vec::new())));
+        backends.extend(port_of(&key).map(|key| (key, Vec::new())));
     }
     let mut maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
     for (key, data) in elements(channel, table, forwarded)? {
         let next = data.as_ref().and_then(chain_of).and_then(|chain| references.get(chain));
-        let (Some(key), Some(next)) = (key_of(&key), next) else { continue };
+        let (Some(key), Some(next)) = (port_of(&key), next) else { continue };
         // A service's chain jumps to the chain that has the map.
         let map = references.get(next).unwrap_or(next);
         let addresses = match maps.entry(map) {

@@ -22,7 +22,7 @@ impl Encoder<'_> {
         }
         let family = rule.action.dnat_family().unwrap_or(IpFamily::V4);
         let map = match &rule.action {
-            Action::Balance(addresses, _) | Action::BalanceAddresses(addresses) => {
+            Action::Balance(addresses, _) => {
                 self.balance_map(address_type(family), addresses.iter().map(|address| octets(*address)))
             }
             _ => 0,
@@ -169,13 +169,10 @@ impl Program {
                 self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, REGISTER_VERDICT)]);
             }
             Action::Balance(addresses, ports) => {
-                self.load_backend(addresses.len(), NUMGEN_INCREMENTAL, map);
+                self.load_backend(addresses.len(), map);
                 self.translate_with_port_of(action.dnat_family().unwrap_or(IpFamily::V4), ports);
             }
-            Action::BalanceAddresses(addresses) => {
-                self.load_backend(addresses.len(), NUMGEN_RANDOM, map);
-                self.translate(action.dnat_family().unwrap_or(IpFamily::V4), false);
-            }
+            Action::TranslateToSlot(family, map, count) => self.translate_to_slot(*family, map, *count),
             Action::Translate(address, port) => {
                 self.load_value(&address.octets());
                 self.add("immediate", vec![number(1, FIRST + 1), nest(2, &[bytes(1, &port.to_be_bytes())])]);
@@ -282,6 +279,13 @@ impl Program {
         self.translate(family, true);
     }
 
+    fn translate_to_slot(&mut self, family: IpFamily, map: &str, count: u32) {
+        let after = self.load_address(family, Side::Destination);
+        self.add("numgen", vec![number(1, after), number(2, count), number(3, NUMGEN_RANDOM), number(4, 0)]);
+        self.add("lookup", vec![text(1, map), number(2, FIRST), number(3, FIRST)]);
+        self.translate(family, false);
+    }
+
     fn forward_to_loopback(&mut self) {
         // The loopback interface's MAC address is all zeros, and its index is 1 in every namespace.
         self.load_value(&[0; 6]);
@@ -309,10 +313,10 @@ impl Program {
         self.add("payload", [&[number(5, FIRST)][..], &location, &[number(8, UPDATE_CHECKSUM)]].concat());
     }
 
-    /// Generates a number below `count` and loads its value from the anonymous map.
-    fn load_backend(&mut self, count: usize, choice: u32, map: u32) {
+    /// Generates the next number below `count` and loads its value from the anonymous map.
+    fn load_backend(&mut self, count: usize, map: u32) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.add("numgen", vec![number(1, FIRST), number(2, count), number(3, choice), number(4, 0)]);
+        self.add("numgen", vec![number(1, FIRST), number(2, count), number(3, NUMGEN_INCREMENTAL), number(4, 0)]);
         self.add(
             "lookup",
             vec![text(1, ANONYMOUS_MAP), number(2, FIRST), number(3, FIRST), number(5, 0), number(4, map)],
