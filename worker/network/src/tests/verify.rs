@@ -1,16 +1,17 @@
 //! Tests that external changes to the kernel state are detected, reported and repaired.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::fabric::{Fabric, connect, ingress, serve, service, task_address, task_request, within};
-use super::vip::{VIP, VipFixture};
+use super::vip::{VIP, VipFixture, overlay, overlay_spec, request, task, vip};
 use crate::ebpf::{SetChange, VipPrograms};
 use crate::netlink::ChangeMonitor;
 use crate::{Mechanism, NetworkConfig};
 
-fn nft(namespace: &Path, arguments: &[&str]) -> String {
+pub(super) fn nft(namespace: &Path, arguments: &[&str]) -> String {
     let output = within(namespace, || Command::new("nft").args(arguments).output().unwrap());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -126,6 +127,26 @@ async fn virtual_ips_with_nftables() {
     let expected =
         "virtual address 10.91.1.2 in container client: found nothing, expected 10.91.1.11 10.91.1.12 10.91.1.13";
     check_virtual_ips(Mechanism::Nftables, expected).await;
+}
+
+/// A periodic verification skips the tables that only the daemon has changed.
+#[tokio::test]
+async fn a_change_between_the_daemons_own_is_repaired() {
+    let fabric = Fabric::new(1);
+    let host = &fabric.hosts[0];
+    let verify_period = Some(Duration::from_millis(50));
+    let networks =
+        host.start_swarm(NetworkConfig { verify_period, vip_translation: Mechanism::Nftables, ..host.config() });
+    networks.ensure_network(overlay_spec(overlay(), 1)).await.unwrap();
+    let client = networks.create_endpoint(request("client", overlay(), task(100))).await.unwrap().netns_path;
+    networks.open_resolver("client").await.unwrap();
+    networks.set_services(Vec::new(), vec![vip(&[11, 12])]).await.unwrap();
+    nft(&client, &["delete", "element", "inet", "shoal-names", "backends", &format!("{{ {VIP} . 0 }}")]);
+    networks.set_services(Vec::new(), vec![vip(&[11, 13])]).await.unwrap();
+    let begin = Instant::now();
+    while networks.programmed_vips().await.unwrap()["client"][&IpAddr::V4(VIP)] != [task(11), task(13)] {
+        assert!(begin.elapsed() < Duration::from_secs(30), "the table was not repaired");
+    }
 }
 
 /// A full verification replaces the tc filters, which another subscriber sees.

@@ -22,7 +22,8 @@ use crate::{
 const BOTH: [Mechanism; 2] = [Mechanism::Ebpf, Mechanism::Nftables];
 const NAMESPACES: u16 = 200;
 const SERVICES: u16 = 1000;
-const CHANGES: u32 = 20;
+/// Tasks are replaced for this long, which includes two periodic verifications.
+const REPLACING: Duration = Duration::from_secs(11);
 /// Each figure is the median of this many interleaved rounds.
 const ROUNDS: usize = 9;
 
@@ -94,23 +95,27 @@ async fn a_change_in_every_namespace() {
         // tidy: allow sleep-in-test: the kernel frees memory asynchronously and sends no notification.
         std::thread::sleep(Duration::from_secs(2));
         let memory = memory_kib().saturating_sub(before);
-        let (mut worst, mut sum, mut busy) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
-        for change in 0..CHANGES {
-            desired[7].tasks[3] = address(64, change as u16 + 1);
-            let update = desired.clone();
-            let (begin, busy_before) = (Instant::now(), cpu_time());
-            networks.set_services(Vec::new(), update).await.unwrap();
-            let taken = begin.elapsed();
-            busy += cpu_time() - busy_before;
-            sum += taken;
-            worst = worst.max(taken);
+        // After a new interface, the next verification is a full one.
+        endpoint(&networks, NAMESPACES + 1).await;
+        let (mut worst, mut changes) = (Duration::ZERO, 0_u16);
+        let (replacing, busy) = (Instant::now(), cpu_time());
+        while replacing.elapsed() < REPLACING {
+            let begin = Instant::now();
+            // As in a rolling update, the old task leaves before the new one joins.
+            desired[7].tasks.remove(0);
+            networks.set_services(Vec::new(), desired.clone()).await.unwrap();
+            desired[7].tasks.push(address(64, changes % 1000 + 1));
+            networks.set_services(Vec::new(), desired.clone()).await.unwrap();
+            worst = worst.max(begin.elapsed());
+            changes += 1;
         }
+        let mean = replacing.elapsed() / u32::from(changes);
+        let busy = (cpu_time() - busy) / u32::from(changes);
         println!("{mechanism:?}: {SERVICES} services x 10 tasks in {NAMESPACES} namespaces");
         println!("  one namespace opened: {:?}, {:?} CPU", opening.0, opening.1);
         println!("  all services set at once: {:?}, {:?} CPU; {memory} KiB in total", filling.0, filling.1);
-        println!("  one task replaced: {:?} mean, {worst:?} worst of {CHANGES}", sum / CHANGES);
-        let each = busy / CHANGES / u32::from(NAMESPACES);
-        println!("  CPU for one change: {:?}, {each:?} per namespace", busy / CHANGES);
+        println!("  one task replaced: {mean:?} mean, {worst:?} worst of {changes}");
+        println!("  CPU for that: {busy:?}, {:?} per namespace", busy / u32::from(NAMESPACES));
         let read_start = Instant::now();
         let read = networks.programmed_vips().await.unwrap();
         assert!(read.values().all(|vips| vips.len() == usize::from(SERVICES)));
