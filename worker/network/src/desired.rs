@@ -418,6 +418,13 @@ impl MacAddress {
         Self([0x02, 0x42, a, b, c, d])
     }
 
+    /// Returns the IPv6 link-local address that the kernel would generate (modified EUI-64).
+    pub(super) fn link_local(self) -> Cidr {
+        let [a, b, c, d, e, f] = self.0;
+        let address = IpAddr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
+        Cidr { address, prefix: 64 }
+    }
+
     /// Returns the IPv4 address that this MAC address was derived from.
     pub(super) fn address(self) -> IpAddr {
         let [.., a, b, c, d] = self.0;

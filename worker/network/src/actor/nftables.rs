@@ -220,7 +220,8 @@ impl DataPath<'_> {
         self.rules.exceptions = self.link_exceptions();
         let desired = isolation_rules(&self.tag.table(), &self.rules.exceptions);
         let rules = desired.changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
-        let intact = found.iter().any(|chain| chain.table == desired.table && chain.uses as usize == rules);
+        let uses: u32 = found.iter().filter(|chain| chain.table == desired.table).map(|chain| chain.uses).sum();
+        let intact = uses as usize == rules;
         let result = (!intact).then(|| self.executor.commit(&desired))?;
         self.rules.lacks_bridge_table = result.is_err();
         result

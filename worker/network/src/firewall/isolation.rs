@@ -2,8 +2,12 @@
 //!
 //! Bridge port isolation is not suitable: it also blocks packets that br_netfilter has DNATed to a neighbour's
 //! published port, and it applies only if both ports are isolated.
+//!
+//! The table also drops containers' MLD reports. Every new IPv6 interface sends several, and a bridge would copy each to
+//! all its ports, so starting containers would take quadratic time. Shoal's bridges do not snoop, so multicast needs no
+//! reports. User-defined bridges keep them, because they may lead to a switch that does.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use shoal_proto::model::Cidr;
 
@@ -12,6 +16,9 @@ use crate::PortRange;
 
 /// The interface group of isolated containers' veths.
 pub(crate) const ISOLATED_GROUP: u32 = 0x5b00_0000;
+
+/// The interface group of the other veths whose MLD reports are dropped.
+pub(crate) const NO_MLD_GROUP: u32 = 0x5b00_0002;
 
 /// An exception to the isolation: a client may connect to these ports of a server on the same bridge, over IPv4.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,11 +78,22 @@ pub(crate) fn isolation_rules(table: &str, exceptions: &[LinkException]) -> Tran
     changes.extend(exceptions.iter().flat_map(LinkException::frames).map(|matches| rule(matches, Action::Accept)));
     changes.push(rule(vec![Match::InGroup(ISOLATED_GROUP)], Action::Drop));
     changes.push(rule(vec![Match::OutGroup(ISOLATED_GROUP)], Action::Drop));
+    let hook = Some(ChainHook { hook: Hook::Prerouting, priority: -200, is_nat: false });
+    changes.push(Change::Chain { name: REPORTS.to_owned(), hook });
+    for group in [ISOLATED_GROUP, NO_MLD_GROUP] {
+        let to_routers = Match::DestinationIn(Cidr::host(MLD_ROUTERS.into()));
+        let matches = vec![Match::EtherType(IPV6), to_routers, Match::InGroup(group)];
+        changes.push(Change::Rule(Rule { chain: REPORTS.to_owned(), matches, action: Action::Drop }));
+    }
     Transaction { family: Family::Bridge, table: format!("{table}-apart"), changes }
 }
 
 const CHAIN: &str = "bridging";
+const REPORTS: &str = "reports";
+/// The destination of MLDv2 reports.
+const MLD_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x16);
 const IPV4: u16 = 0x0800;
+const IPV6: u16 = 0x86dd;
 const ARP: u16 = 0x0806;
 
 #[cfg(test)]

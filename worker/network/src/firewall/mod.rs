@@ -5,7 +5,7 @@
 //! - `service_ports`: the host table's chains and map elements for the ports of services.
 //! - `port_counters`: the table that counts the traffic of published ports.
 //! - `probe_replies`: the rule that answers liveness probes.
-//! - `isolation`: the bridge-family table that isolates containers on the gateway bridge.
+//! - `isolation`: the bridge-family table that isolates containers on the gateway bridge, and drops MLD reports.
 //! - `forwarding`: the filter for hosts on which Shoal enabled IP forwarding.
 //! - `fallback_port`: the rewrite to the fallback VXLAN port.
 //! - `floating`: passes on or resets the connections that began on another holder of a floating address.
@@ -50,7 +50,7 @@ pub(super) use forwarding::{
 pub(super) use host::{HOST_ADDRESS_PORTS, HOST_PORTS, HostRules, SourceRange, Target, TunnelGuard};
 pub(super) use host_deny_rules::{Conditions, FoundRule, FoundTable, FoundVerdict, PortVerdict, verdicts};
 pub(super) use ipv6_loopback::{loopback_reply_rules, loopback_reply_table};
-pub(super) use isolation::{ISOLATED_GROUP, LinkException, isolation_rules};
+pub(super) use isolation::{ISOLATED_GROUP, LinkException, NO_MLD_GROUP, isolation_rules};
 pub(super) use local::LocalRange;
 pub(super) use port_counters::{COUNTER_SETS, counter_chains, counter_rules, counter_table};
 pub(super) use probe_replies::{PROBE_CHAIN, probe_reply_rules};

@@ -23,7 +23,7 @@ use nix::libc::{AF_INET6, EAFNOSUPPORT, EEXIST, EINVAL, ENETDOWN, ENODEV, EOPNOT
 use super::attribute::{bytes, nest};
 use super::channel::{Channel, Rejection, Request};
 use crate::MacAddress;
-use crate::firewall::{BRIDGE_GROUP, ISOLATED_GROUP};
+use crate::firewall::{BRIDGE_GROUP, ISOLATED_GROUP, NO_MLD_GROUP};
 use crate::plan::{Port, Route, Step};
 
 mod drift;
@@ -250,13 +250,18 @@ fn port_options(name: &str, port: Port) -> LinkMessage {
     // forever.
     let mut options = vec![InfoBridgePort::HairpinMode(port != Port::Tunnel)];
     match port {
-        Port::Learning | Port::GatewayOnly => {}
+        Port::Learning | Port::DefaultBridge | Port::GatewayOnly => {}
         Port::Isolated => options.push(InfoBridgePort::Isolated(true)),
         Port::Static | Port::Tunnel => {
             options.extend([InfoBridgePort::Learning(false), InfoBridgePort::UnicastFlood(false)]);
         }
     }
-    with_group(port_settings(name, options), if port == Port::GatewayOnly { ISOLATED_GROUP } else { 0 })
+    let group = match port {
+        Port::GatewayOnly => ISOLATED_GROUP,
+        Port::DefaultBridge | Port::Static => NO_MLD_GROUP,
+        Port::Learning | Port::Isolated | Port::Tunnel => 0,
+    };
+    with_group(port_settings(name, options), group)
 }
 
 fn port_settings(name: &str, options: Vec<InfoBridgePort>) -> LinkMessage {

@@ -286,7 +286,8 @@ impl Interface {
         match self.role {
             InterfaceRole::Local { isolated: true, .. } => Port::Isolated,
             InterfaceRole::Bridge { .. } if self.options.isolated => Port::GatewayOnly,
-            InterfaceRole::Bridge { .. } | InterfaceRole::Local { .. } | InterfaceRole::Shared { .. } => Port::Learning,
+            InterfaceRole::Bridge { .. } => Port::DefaultBridge,
+            InterfaceRole::Local { .. } | InterfaceRole::Shared { .. } => Port::Learning,
             InterfaceRole::Ingress { .. } | InterfaceRole::Overlay => Port::Static,
         }
     }
@@ -336,7 +337,8 @@ impl Interface {
     fn container_steps(&self, plan: &mut NetworkPlan) {
         let name = &self.name();
         // The namespace creates no link-local addresses by default, because most containers have no IPv6.
-        if self.addresses().any(|own| own.address.is_ipv6()) {
+        let has_ipv6 = self.addresses().any(|own| own.address.is_ipv6());
+        if has_ipv6 && self.is_shared() {
             plan.container(Step::SettingInside {
                 path: format!("ipv6/conf/{name}/addr_gen_mode"),
                 value: "0".to_owned(),
@@ -346,6 +348,10 @@ impl Interface {
             plan.container(Step::SettingInside { path: setting.path(name), value: setting.value.clone() });
         }
         plan.container(Step::LinkUp { name: name.clone() });
+        if has_ipv6 && !self.is_shared() {
+            // The kernel would run duplicate address detection on one that it generates, and the bridge would flood that.
+            plan.container(Step::Address { link: name.clone(), address: self.mac().link_local() });
+        }
         let extra = self.options.extra_addresses.iter().map(|address| Cidr {
             address: *address,
             prefix: if address.is_ipv4() { LINK_LOCAL_PREFIXES[0] } else { LINK_LOCAL_PREFIXES[1] },

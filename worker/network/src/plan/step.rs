@@ -193,6 +193,8 @@ pub(crate) enum Step {
 pub(crate) enum Port {
     /// A normal port with MAC learning.
     Learning,
+    /// A learning port on the default or gateway bridge, where nothing listens to MLD reports.
+    DefaultBridge,
     /// A learning port that cannot exchange frames with other isolated ports, only with the host.
     Isolated,
     /// A learning port that exchanges no frames with any other port, except those that the host has DNATed.
@@ -320,6 +322,7 @@ impl fmt::Display for Port {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Learning => "learning",
+            Self::DefaultBridge => "learning without MLD",
             Self::Isolated => "isolated",
             Self::GatewayOnly => "gateway-only",
             Self::Static => "static",

@@ -7,6 +7,7 @@ mod cleanup;
 mod encrypted;
 mod fabric;
 mod floating;
+mod flooding;
 mod forwarding;
 mod ip_forward;
 mod kernels;
