@@ -234,10 +234,11 @@ impl Executor {
                     write_setting(path, value).map_err(at_step)?;
                 }
                 (Step::EnableIpv6Forwarding, ..) => enable_ipv6_forwarding().map_err(at_step)?,
-                (Step::Namespace { path }, ..) => {
-                    let namespace = self.spares.take().map_err(at_step)?;
-                    mount_namespace(&namespace, path).map_err(at_step)?;
-                    *inside = Some(namespace);
+                (Step::Namespace, ..) => *inside = Some(self.spares.take().map_err(at_step)?),
+                (Step::NamespaceMounted { path }, _, Some(namespace)) => {
+                    self.routes.flush()?;
+                    namespace.routes.flush()?;
+                    mount_namespace(namespace, path).map_err(at_step)?;
                 }
                 (Step::EnterNamespace { path }, ..) => *inside = Some(Namespace::open(path).map_err(at_step)?),
                 (Step::NamespaceRemoved { path }, ..) => {

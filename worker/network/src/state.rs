@@ -52,7 +52,7 @@ pub(super) struct EndpointRecord {
     pub(super) endpoint: Endpoint,
     #[serde(rename = "place")]
     pub(super) layout: EndpointLayout,
-    /// Whether the endpoint is fully set up in the kernel.
+    /// Whether the namespace is fully set up if it is mounted. A new one is mounted last, and a reused one first.
     pub(super) complete: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) bridge_links: Vec<BridgeLink>,

@@ -77,9 +77,9 @@ impl Actor {
                 no_egress: layout.primary().is_none(),
                 host: layout.host_address(),
             },
+            complete: request.previous_namespace.is_none(),
             request,
             layout,
-            complete: false,
             bridge_links: Vec::new(),
             scope,
         };
@@ -88,7 +88,10 @@ impl Actor {
         let mut plan = endpoint_plan(&record.layout, self.reply_hook);
         if let Some(previous) = &record.request.previous_namespace {
             match self.reuse_namespace(previous, &record.layout.namespace) {
-                Ok(()) => plan.steps[0].1 = Step::EnterNamespace { path: record.layout.namespace.clone() },
+                Ok(()) => {
+                    plan.steps[0].1 = Step::EnterNamespace { path: record.layout.namespace.clone() };
+                    plan.steps.retain(|(_, step)| !matches!(step, Step::NamespaceMounted { .. }));
+                }
                 Err(error) => {
                     tracing::warn!(container, %error, "containers that share this one's network stay disconnected")
                 }
@@ -132,12 +135,13 @@ impl Actor {
         mount_namespace(&namespace, path)
     }
 
-    /// Records that the endpoint is fully set up in the kernel. After a crash, an endpoint without this mark is not
-    /// trusted.
+    /// Finishes an endpoint whose plan has been applied.
     fn complete_endpoint(&mut self, container: &str) -> Result<(), NetworkError> {
         let Some(record) = self.endpoints.get_mut(container) else { return Ok(()) };
-        record.complete = true;
-        self.save_endpoint(&self.endpoints[container])?;
+        if !record.complete {
+            record.complete = true;
+            self.save_endpoint(&self.endpoints[container])?;
+        }
         let interfaces = self.endpoints[container].layout.interfaces.clone();
         self.swarm_path().map_or(Ok(()), |mut path| path.add_to_fast_path(&interfaces))
     }

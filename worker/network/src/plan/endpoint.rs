@@ -124,10 +124,10 @@ fn preferred<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Option<&'a 
     ranked.min_by_key(|(order, _)| *order).map(|(_, interface)| interface)
 }
 
-/// Creates a container's namespace and interfaces.
+/// Creates a container's namespace and interfaces. The namespace is mounted last, so the mount shows that it is complete.
 pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
-    plan.host(Step::Namespace { path: layout.namespace.clone() });
+    plan.host(Step::Namespace);
     for interface in &layout.interfaces {
         plan.host(interface.create_step());
     }
@@ -144,6 +144,7 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> N
     for interface in layout.interfaces.iter().filter(|interface| !interface.is_shared()) {
         plan.host(Step::AwaitPort { name: interface.link.clone() });
     }
+    plan.host(Step::NamespaceMounted { path: layout.namespace.clone() });
     plan
 }
 

@@ -170,8 +170,10 @@ pub(crate) enum Step {
         link: String,
         address: IpAddr,
     },
-    /// Creates a namespace and mounts it at `path`. Later container steps run in it.
-    Namespace {
+    /// Creates a namespace. Later container steps run in it.
+    Namespace,
+    /// Mounts that namespace at `path`, once all earlier steps are applied.
+    NamespaceMounted {
         path: PathBuf,
     },
     /// Enters the namespace mounted at `path`. Later container steps run in it.
@@ -309,7 +311,8 @@ impl fmt::Display for Step {
             Self::TunnelRemoved { link, mac, host } => write!(out, "delete fdb {mac} dev {link} dst {host}"),
             Self::Neighbour { link, address, mac } => write!(out, "add neighbour {address} mac {mac} dev {link}"),
             Self::NeighbourRemoved { link, address } => write!(out, "delete neighbour {address} dev {link}"),
-            Self::Namespace { path } => write!(out, "add namespace {}", path.display()),
+            Self::Namespace => write!(out, "add namespace"),
+            Self::NamespaceMounted { path } => write!(out, "mount namespace {}", path.display()),
             Self::EnterNamespace { path } => write!(out, "enter namespace {}", path.display()),
             Self::NamespaceRemoved { path } => write!(out, "delete namespace {}", path.display()),
             Self::ReplyProgram { link } => write!(out, "attach the reply program to {link}"),
