@@ -9,6 +9,10 @@ pub(super) const COMMAND_QUEUE_LENGTH: usize = 256;
 /// The number of pre-created namespaces. They absorb a burst of task starts while more are created.
 pub(super) const SPARE_NAMESPACES: usize = 8;
 
+/// How long a full pool waits to replace a namespace, unless it runs empty. Creating one takes the lock that the new
+/// container's interfaces need (RTNL), and a CPU. The container has started by then.
+pub(super) const SPARE_REFILL_DELAY: Duration = Duration::from_millis(20);
+
 /// The maximum number of local networks on one host. The default pools hold 31 subnets, and each bridge adds a rule or
 /// two for all containers' traffic.
 pub(super) const LOCAL_NETWORKS_MAX: usize = 1000;

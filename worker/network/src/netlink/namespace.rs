@@ -7,7 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::thread::Thread;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -15,6 +16,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use super::{Channel, RouteChannel};
 use crate::config::NamespaceSource;
+use crate::limits::SPARE_REFILL_DELAY;
 use crate::plan::Step;
 
 /// A network namespace and netlink sockets inside it.
@@ -123,7 +125,8 @@ pub(crate) fn unmount_namespace(path: &Path) -> io::Result<()> {
 /// A pool of namespaces that a background thread creates in advance.
 #[derive(Debug)]
 pub(crate) struct SparePool {
-    ready: Option<Receiver<io::Result<Namespace>>>,
+    /// The namespaces, and the thread that creates them.
+    ready: Option<(Receiver<io::Result<Namespace>>, Thread)>,
     source: Option<NamespaceSource>,
 }
 
@@ -133,13 +136,20 @@ impl SparePool {
         // The thread holds one more while it is blocked on the channel.
         let Some(waiting) = size.checked_sub(1) else { return Ok(Self { ready: None, source }) };
         let ((sender, ready), own) = (sync_channel(waiting), source.clone());
-        std::thread::Builder::new().name("netns-pool".to_owned()).spawn(move || fill(&sender, own.as_ref()))?;
-        Ok(Self { ready: Some(ready), source })
+        let filler =
+            std::thread::Builder::new().name("netns-pool".to_owned()).spawn(move || fill(&sender, own.as_ref()))?;
+        Ok(Self { ready: Some((ready, filler.thread().clone())), source })
     }
 
     /// Takes a namespace from the pool, or creates one if the pool is disabled.
     pub(crate) fn take(&self) -> io::Result<Namespace> {
-        match self.ready.as_ref().map(Receiver::recv) {
+        let receive = |(ready, filler): &(Receiver<_>, Thread)| {
+            ready.try_recv().or_else(|_| {
+                filler.unpark();
+                ready.recv()
+            })
+        };
+        match self.ready.as_ref().map(receive) {
             Some(Ok(Ok(namespace))) => Ok(namespace),
             // An error in the pool may be long out of date.
             _ => Namespace::create_from(self.source.as_ref()),
@@ -148,7 +158,17 @@ impl SparePool {
 }
 
 fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSource>) {
-    while sender.send(Namespace::create_from(source)).is_ok() {}
+    loop {
+        let Err(TrySendError::Full(last) | TrySendError::Disconnected(last)) =
+            sender.try_send(Namespace::create_from(source))
+        else {
+            continue;
+        };
+        if sender.send(last).is_err() {
+            return;
+        }
+        std::thread::park_timeout(SPARE_REFILL_DELAY);
+    }
 }
 
 /// Runs `work` on a temporary thread, which may switch namespaces.
