@@ -5,8 +5,8 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
+use ring::digest::{Context, SHA256, SHA512};
 use serde::{Deserialize, Serialize, de::Error as _};
-use sha2::{Digest as _, Sha256, Sha512};
 use shoal_syntax::reference::is_digest;
 
 /// The digest of some content, `algorithm:hex`, with an algorithm that can be verified here (sha256, sha512).
@@ -124,33 +124,34 @@ pub(super) enum Algorithm {
     Sha512,
 }
 
-/// Incremental hasher.
-#[derive(Debug, Clone)]
-pub(super) enum Hasher {
-    Sha256(Sha256),
-    Sha512(Sha512),
+/// Incremental hasher. On a CPU without SHA instructions, hashing is the largest part of a pull, and ring's assembly is
+/// much faster than the `sha2` crate.
+#[derive(Clone)]
+pub(super) struct Hasher {
+    context: Context,
+    name: &'static str,
 }
 
 impl Hasher {
     pub(super) fn new(algorithm: Algorithm) -> Self {
         match algorithm {
-            Algorithm::Sha256 => Self::Sha256(Sha256::new()),
-            Algorithm::Sha512 => Self::Sha512(Sha512::new()),
+            Algorithm::Sha256 => Self { context: Context::new(&SHA256), name: "sha256" },
+            Algorithm::Sha512 => Self { context: Context::new(&SHA512), name: "sha512" },
         }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Sha256(hasher) => hasher.update(bytes),
-            Self::Sha512(hasher) => hasher.update(bytes),
-        }
+        self.context.update(bytes);
     }
 
     pub(super) fn finish(self) -> Digest {
-        match self {
-            Self::Sha256(hasher) => Digest(format!("sha256:{}", shoal_syntax::hex::encode(hasher.finalize())).into()),
-            Self::Sha512(hasher) => Digest(format!("sha512:{}", shoal_syntax::hex::encode(hasher.finalize())).into()),
-        }
+        Digest(format!("{}:{}", self.name, shoal_syntax::hex::encode(self.context.finish())).into())
+    }
+}
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
     }
 }
 
@@ -169,6 +170,15 @@ mod tests {
         assert!(digest.verifies(b""));
         assert!(!digest.verifies(b"x"));
         assert_eq!(digest.short(), "e3b0c44298fc");
+    }
+
+    #[test]
+    fn a_sha512_digest_verifies_its_content() {
+        let text = "sha512:ddaf35a193617abacc417349ae20413112e6fa4e89a97ea20a9eeee64b55d39a\
+            2192992a274fc1a836ba3c23a3feebbd454d4423643ce80e2a9ac94fa54ca49f";
+        let digest: Digest = text.parse().unwrap();
+        assert!(digest.verifies(b"abc"));
+        assert!(!digest.verifies(b"abd"));
     }
 
     #[test]
