@@ -26,6 +26,10 @@ pub(super) const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(1800);
 pub(super) const CONCURRENT_LAYERS_MAX: usize = 3;
 /// Layers that one pull unpacks concurrently, while further ones download. That is enough to keep a fast disk busy.
 pub(super) const CONCURRENT_UNPACKS_MAX: usize = 4;
+/// Bytes of a layer that one of its threads hands to the next. It fits in a core's cache, and makes wake-ups rare.
+pub(super) const UNPACK_BLOCK_BYTES: usize = 256 << 10;
+/// Blocks of one layer in memory. They let decompression continue while a run of small files is created.
+pub(super) const UNPACK_BLOCKS_MAX: usize = 8;
 /// Smallest file of a layer that is written to disk at once. The final sync merges smaller ones into fewer requests.
 pub(super) const WRITEBACK_FILE_BYTES_MIN: u64 = 64 << 10;
 /// Bytes of a large file that are unpacked between two starts of writeback. It is enough for sequential writes.

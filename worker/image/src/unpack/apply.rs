@@ -3,10 +3,7 @@
 //! The directory starts empty, so everything in it comes from the same layer. A whiteout hides only lower layers and
 //! never removes an entry of its own layer, whichever comes first.
 
-use std::{
-    io::{self, Read},
-    path::Path,
-};
+use std::{io::Read, path::Path};
 
 use rustix::{
     fs::{FileType, Mode},
@@ -15,6 +12,7 @@ use rustix::{
 use shoal_collections::SortedSet;
 use shoal_syntax::human::byte_size;
 
+use super::pipeline::Pipeline;
 use crate::{
     archive::{
         Entry, EntryKind, TarError, TarReader,
@@ -23,7 +21,7 @@ use crate::{
         entry::display_path,
         layer::{OPAQUE_MARK, WHITEOUT},
     },
-    digest::{Algorithm, Digest, Hasher},
+    digest::{Algorithm, Digest},
     error::ImageError,
     limits,
     writeback::Writeback,
@@ -41,9 +39,19 @@ pub(crate) struct Unpacked {
 }
 
 /// Unpacks an uncompressed tar stream into the empty directory `target`.
-pub(crate) fn unpack(stream: impl Read, target: &Path, algorithm: Algorithm) -> Result<Unpacked, ImageError> {
-    let hashing = Hashing { stream, hasher: Hasher::new(algorithm) };
-    let mut reader = TarReader::new(hashing);
+pub(crate) fn unpack(
+    mut stream: impl Read + Send,
+    target: &Path,
+    algorithm: Algorithm,
+) -> Result<Unpacked, ImageError> {
+    std::thread::scope(|scope| {
+        let pipeline = Pipeline::start(scope, &mut stream, algorithm);
+        let pipeline = pipeline.map_err(|e| ImageError::storage("start the threads that unpack", target, e))?;
+        create_entries(TarReader::new(pipeline), target)
+    })
+}
+
+fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<Unpacked, ImageError> {
     let root = DirFd::root(target).map_err(|e| ImageError::storage("open", target, e))?;
     let mut layer = Layer {
         root,
@@ -58,10 +66,10 @@ pub(crate) fn unpack(stream: impl Read, target: &Path, algorithm: Algorithm) -> 
     while let Some(entry) = reader.next_entry().map_err(|e| layer.read_error(e))? {
         layer.apply(&entry, &mut reader)?;
     }
-    let hashing = reader.drain().map_err(|e| layer.read_error(e))?;
+    let pipeline = reader.drain().map_err(|e| layer.read_error(e))?;
     layer.finish()?;
     let implicit_directories = layer.implicit_directories.into_iter().collect();
-    Ok(Unpacked { diff_id: hashing.hasher.finish(), size: layer.bytes, implicit_directories })
+    Ok(Unpacked { diff_id: pipeline.digest(), size: layer.bytes, implicit_directories })
 }
 
 #[derive(Debug)]
@@ -293,21 +301,6 @@ fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
         // This layer has a directory with that name. Keep it, but hide the lower layers' content.
         Some(stat) if is_directory(&stat) => Ok(parent.open(&[name.to_vec()])?.set_opaque()?),
         Some(_) => Ok(()),
-    }
-}
-
-/// Reader that hashes the bytes passing through it.
-#[derive(Debug)]
-struct Hashing<R> {
-    stream: R,
-    hasher: Hasher,
-}
-
-impl<R: Read> Read for Hashing<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.stream.read(buffer)?;
-        self.hasher.update(&buffer[..count]);
-        Ok(count)
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod apply;
 mod parent_dirs;
+mod pipeline;
 
 pub(super) use apply::{Unpacked, unpack};
 pub(super) use parent_dirs::inherit_metadata;
