@@ -14,6 +14,7 @@ use rustix::process::fchdir;
 use shoal_collections::SortedMap;
 
 use crate::failure::{Stage, StartFailure};
+use crate::init_process::blank_namespace::BlankCopy;
 use crate::init_process::detached::{attach, clone_mount, clone_path, is_directory, new_mount, open_directory};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::overlay::open_layers;
@@ -28,6 +29,8 @@ pub(super) struct BindSources {
     mounts: SortedMap<usize, OwnedFd>,
     /// The mounts are attached in the staging directory, and must be copied.
     is_staged: bool,
+    /// Set if the container's mount namespace does not have the host's mounts.
+    pub(super) blank: Option<BlankCopy>,
 }
 
 /// The positions of the sources that `BindSources::stage` has attached.
@@ -76,6 +79,20 @@ impl BindSources {
         }
     }
 
+    /// Opens a source that `open` has left for its turn.
+    pub(super) fn open_late(
+        &self,
+        single: &SingleThread,
+        root: &Root,
+        bind: &PlannedBind,
+    ) -> Result<OwnedFd, StartFailure> {
+        if !bind.in_root {
+            let open = || open_bind(single, bind, None);
+            return self.blank.as_ref().map_or_else(open, |blank| blank.on_host(single, open));
+        }
+        configure(bind, root.open(&bind.source, OFlags::PATH).and_then(|source| clone_mount(source, bind.recursive)))
+    }
+
     /// Attaches the sources and the root in a tmpfs that becomes the working directory, before the process enters a user
     /// namespace. There, it could not search the host's directories. Copying the mount namespace keeps the working
     /// directory, and locks the mounts' flags and submounts against the container's root.
@@ -101,7 +118,7 @@ impl Staged {
             .0
             .into_iter()
             .map(|index| Ok((index, open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?)));
-        let sources = BindSources { mounts: sources.collect::<io::Result<_>>()?, is_staged: true };
+        let sources = BindSources { mounts: sources.collect::<io::Result<_>>()?, is_staged: true, blank: None };
         let root = clone_path(STAGED_ROOT, true)?;
         attach(&root, open_directory(".")?)?;
         Ok((sources, Root::new(root)))
@@ -146,14 +163,6 @@ fn open_bind(single: &SingleThread, bind: &PlannedBind, user: Option<&OwnedFd>) 
     let namespace = own.as_ref().or(user).ok_or_else(|| stage_failure(Stage::Protocol, "a mount has no mappings"))?;
     sys::map_ids(&mount, namespace.as_fd(), id_map.recursive).at(Stage::Mount, detail)?;
     Ok(mount)
-}
-
-/// Opens a source that `BindSources` has left for its turn.
-pub(super) fn open_late(single: &SingleThread, root: &Root, bind: &PlannedBind) -> Result<OwnedFd, StartFailure> {
-    if !bind.in_root {
-        return open_bind(single, bind, None);
-    }
-    configure(bind, root.open(&bind.source, OFlags::PATH).and_then(|source| clone_mount(source, bind.recursive)))
 }
 
 fn configure(bind: &PlannedBind, mount: io::Result<OwnedFd>) -> Result<OwnedFd, StartFailure> {

@@ -26,7 +26,8 @@ pub(crate) struct ChildTask {
 /// Creates a container, starts an exec process in one, or runs its hooks on the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Work {
-    /// After the streams come a pidfd for each container that the plan joins and, if it has hooks, the socket to their runner.
+    /// After the streams come a pidfd for each container that the plan joins and, if it has hooks, the socket to their
+    /// runner. Otherwise, the blank mount namespace may come last.
     Start { plan: Box<StartPlan>, entry: CgroupEntry },
     /// The last descriptor is the container's pidfd.
     Join(Box<ExecPlan>),

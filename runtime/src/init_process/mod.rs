@@ -7,6 +7,7 @@
 
 mod apparmor;
 mod bind_sources;
+mod blank_namespace;
 mod channel;
 mod child;
 mod command;
@@ -35,6 +36,7 @@ mod stdio;
 mod user;
 mod user_namespace;
 
+pub(crate) use blank_namespace::create_blank_namespace;
 pub(crate) use channel::{CgroupEntry, ChildTask, FromChild, HookRun, ToChild, Work};
 pub(crate) use child::{PreforkCgroup, child_main};
 pub(crate) use credentials::own_capabilities;

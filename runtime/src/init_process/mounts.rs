@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use rustix::mount::MountFlags;
 
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::bind_sources::{BindSources, open_late};
+use crate::init_process::bind_sources::BindSources;
 use crate::init_process::copy_up::copy_up;
 use crate::init_process::detached::{attach, clone_path, is_directory, is_proc};
 use crate::init_process::failure::{AtStage, stage_failure};
@@ -39,7 +39,9 @@ pub(super) fn mount_all<'a>(
         let source = sources.take(index).at(Stage::Mount, || planned.target.display().to_string())?;
         let mount = match (&planned.kind, source) {
             (_, Some(source)) => Some(bind(root, &planned.target, source)?),
-            (PlannedKind::Bind(source), None) => Some(bind(root, &planned.target, open_late(single, root, source)?)?),
+            (PlannedKind::Bind(source), None) => {
+                Some(bind(root, &planned.target, sources.open_late(single, root, source)?)?)
+            }
             (PlannedKind::Filesystem(filesystem), None) => {
                 mount_filesystem(root, planned, filesystem, plan.namespaces.user.is_some())?
             }

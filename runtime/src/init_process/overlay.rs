@@ -52,7 +52,7 @@ impl Overlay<'_> {
         })
     }
 
-    fn detached(&self) -> rustix::io::Result<OwnedFd> {
+    pub(super) fn detached(&self) -> rustix::io::Result<OwnedFd> {
         // Before Linux 6.5, each failed attempt would also write an error to the kernel's log.
         let names = nix::sys::utsname::uname().map_err(|_| Errno::NOSYS)?;
         let release = names.release().to_string_lossy();

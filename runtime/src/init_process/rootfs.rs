@@ -37,6 +37,15 @@ pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, 
     Ok(Root::new(mount))
 }
 
+/// Returns the root as a detached mount, if it is an overlay that the kernel can create so. [`mount`] explains a failure.
+pub(super) fn open_detached(plan: &StartPlan) -> Option<Root> {
+    let Layers::Overlay { lower, upper, work } = &plan.rootfs.layers else { return None };
+    // The mountpoint goes unused, but a spec must not be valid on some kernels only.
+    open_directory(&plan.rootfs.mountpoint).ok()?;
+    let overlay = Overlay { lower, upper, work, options: if plan.rootfs.volatile { VOLATILE } else { &[] } };
+    overlay.detached().ok().map(Root::new)
+}
+
 /// The copy is a slave, like all mounts of this namespace, unless the plan makes it private.
 fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
     let mount = clone_path(path, true)?;

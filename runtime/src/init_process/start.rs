@@ -10,6 +10,7 @@ use rustix::process::{fchdir, getcwd};
 use crate::cgroup;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::bind_sources::BindSources;
+use crate::init_process::blank_namespace::BlankCopy;
 use crate::init_process::channel::{CgroupEntry, Channel};
 use crate::init_process::console::Terminal;
 use crate::init_process::detached::{new_mount, open_directory};
@@ -39,11 +40,11 @@ pub(super) fn start(
     let mut listener = Listener::connect(&plan.process)?;
     plan.hooks.as_ref().map(hooks::write_config).transpose()?;
     let namespaces = Namespaces::open(single, &plan.namespaces, &mut descriptors)?;
-    let hook_runner = descriptors.next();
+    let hook_runner = plan.hooks.as_ref().and_then(|_| descriptors.next());
     if hook_runner.is_some() != plan.hooks.is_some() {
         return Err(stage_failure(Stage::Protocol, "the task is missing a descriptor"));
     }
-    let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces)?;
+    let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces, descriptors.next())?;
     let root = root.creating_link_targets(plan.root.creates_link_targets);
     let has_helpers = plan.init || plan.hooks.as_ref().is_some_and(|hooks| hooks.runs_in_container());
     let profile_change = apparmor::prepare(&plan.process, has_helpers)?;
@@ -97,10 +98,18 @@ fn enter_namespaces(
     channel: &Channel,
     plan: &StartPlan,
     namespaces: &Namespaces<'_>,
+    blank: Option<OwnedFd>,
 ) -> Result<(BindSources, Root), StartFailure> {
     let user = namespaces.user.as_ref();
     // Open the sources in the host's mount namespace so that their submounts stay in the host's peer groups.
     let mut sources = BindSources::open(single, plan, namespaces.joined(libc::CLONE_NEWIPC), user)?;
+    if let Some(blank) = blank
+        && let Some(root) = rootfs::open_detached(plan)
+    {
+        sources.blank = Some(BlankCopy::enter(single, &blank, namespaces, &root)?);
+        namespaces.create(channel)?;
+        return Ok((sources, root));
+    }
     namespaces.join()?;
     let remap = user.zip(plan.namespaces.root_ids()).filter(|_| plan.root.id_mapped);
     let remap = remap.map(|(namespace, root)| Remap { namespace: namespace.as_fd(), root });

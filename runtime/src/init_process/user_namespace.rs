@@ -79,7 +79,7 @@ fn ranges_in(map: &str) -> shoal_collections::SortedSet<Vec<&str>> {
 }
 
 /// Forks a process that calls `enter`, and then calls `inspect` with its directory in /proc.
-fn with_helper<T>(
+pub(super) fn with_helper<T>(
     single: &SingleThread,
     enter: impl FnOnce() -> io::Result<()>,
     inspect: impl FnOnce(&Path) -> io::Result<T>,

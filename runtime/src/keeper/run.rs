@@ -47,6 +47,8 @@ pub(super) struct Keeper {
     /// By process ID.
     pub(super) inherited_children: HashMap<u32, InheritedChild>,
     pub(super) prefork: PreforkPool,
+    /// Created for the first container that can use it.
+    pub(super) blank_namespace: Option<OwnedFd>,
     pub(super) seccomp_cache: SeccompCache,
     pub(super) oom: OomWatch,
     /// How many more times the OOM kill counters will be scanned. A timer is pending unless it is 0.
@@ -87,6 +89,7 @@ impl Keeper {
             next_exec: 0,
             inherited_children: HashMap::new(),
             prefork: PreforkPool::new(&host, options.prefork_count),
+            blank_namespace: None,
             seccomp_cache: SeccompCache::default(),
             oom,
             oom_scans_due: 0,

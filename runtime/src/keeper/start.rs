@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use crate::cgroup;
 use crate::failure::{Failure, Stage, StartFailure};
-use crate::init_process::{CgroupEntry, ChildTask, FromChild, ToChild, Work};
+use crate::init_process::{CgroupEntry, ChildTask, FromChild, ToChild, Work, create_blank_namespace};
 use crate::keeper::clients::ReplyTo;
 use crate::keeper::container::{Container, Phase, WatchedFd};
 use crate::keeper::fifo::{self, Fifo};
@@ -198,10 +198,12 @@ impl Keeper {
         let token = self.poller.watch(&child.control, Source::Control(serial))?;
         let (control, _) = container.control.insert((child.control, token));
         let hook_runner = plan.hooks.clone().map(|hooks| self.start_creation_hooks(hooks, child.pid)).transpose()?;
+        let blank = if plan.needs_host_mounts() { None } else { self.blank_namespace() };
         let ends = [&pipes.stdin, &pipes.stdout, &pipes.stderr];
         let task = ChildTask { work: Work::Start { plan: Box::new(plan), entry }, stdio: ends.map(Option::is_some) };
         let streams = ends.into_iter().flatten().map(|pipe| &pipe.container);
-        let descriptors: Vec<BorrowedFd<'_>> = streams.chain(&joined).chain(&hook_runner).map(AsFd::as_fd).collect();
+        let descriptors: Vec<BorrowedFd<'_>> =
+            streams.chain(&joined).chain(&hook_runner).chain(blank).map(AsFd::as_fd).collect();
         control.send(&ToChild::Task(Box::new(task)), &descriptors)?;
         container.streams.stdin = pipes.stdin.map(|pipe| pipe.keeper);
         for (pipe, stream) in [(pipes.stdout, Stream::Stdout), (pipes.stderr, Stream::Stderr)] {
@@ -210,6 +212,14 @@ impl Keeper {
             }
         }
         Ok(())
+    }
+
+    /// Returns `None` if it cannot be created. The child then copies the host's mounts, which is only slower.
+    fn blank_namespace(&mut self) -> Option<&OwnedFd> {
+        if self.blank_namespace.is_none() {
+            self.blank_namespace = create_blank_namespace(&self.single).ok();
+        }
+        self.blank_namespace.as_ref()
     }
 
     /// Starts polling one of a container's output streams.

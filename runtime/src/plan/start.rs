@@ -9,7 +9,7 @@ use super::path::require_absolute;
 use crate::cgroup::{CgroupPlan, Hierarchy};
 use crate::failure::Failure;
 use crate::plan::hooks::HookPlan;
-use crate::plan::mount_steps::{PlannedDevice, PlannedMount, is_in_bind, plan_devices};
+use crate::plan::mount_steps::{PlannedDevice, PlannedKind, PlannedMount, is_in_bind, plan_devices};
 use crate::plan::mounts::{check_layers, plan_device, plan_mounts};
 use crate::plan::namespaces::NamespacePlan;
 use crate::plan::process::{ProcessPlan, check_profile_name, plan_process};
@@ -116,6 +116,12 @@ impl StartPlan {
             },
             init: spec.init,
         })
+    }
+
+    /// Whether the child needs the host's mounts in its own mount namespace: to run hooks, or to assemble mounts there.
+    pub(crate) fn needs_host_mounts(&self) -> bool {
+        let has_image_mount = self.mounts.iter().any(|mount| matches!(mount.kind, PlannedKind::Overlay(_)));
+        self.hooks.is_some() || self.namespaces.user.is_some() || has_image_mount
     }
 }
 

@@ -7,7 +7,9 @@ use std::path::Path;
 use shoal_runtime::capability::Capabilities;
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::{Failure, Stage};
-use shoal_runtime::spec::{BindMount, Layers, Mount, MountKind, NetworkNamespace, Rlimit, RlimitKind, TmpfsMount};
+use shoal_runtime::spec::{
+    BindMount, Layers, Mount, MountKind, NetworkNamespace, Propagation, Rlimit, RlimitKind, TmpfsMount,
+};
 
 use crate::fixture::Fixture;
 
@@ -31,6 +33,32 @@ fn container_has_its_own_namespaces_and_devices() {
     assert_eq!(output.lines().any(|line| line == "core"), Path::new("/proc/kcore").exists(), "{output}");
     assert!(fixture.path("c/upper/made").exists());
     assert!(!fixture.path("c/merged/made").exists(), "the root file system should not be mounted on the host");
+}
+
+#[test]
+fn mounts_that_the_host_makes_after_the_first_container_are_bound_and_propagate() {
+    let fixture = Fixture::on_v2();
+    assert_eq!(fixture.output(&fixture.shell("first", "true")).0, 0);
+    // This keeper has a mount namespace of its own, which ends with it.
+    let keeper = fixture.keeper.info().unwrap().pid.to_string();
+    let mount_on_host = |path: &Path| {
+        let script = r#"mkdir "$0" && mount -t tmpfs --make-shared tmpfs "$0" && echo "${0##*/}" >"$0/name""#;
+        let mut command = std::process::Command::new("nsenter");
+        assert!(
+            command.args(["--mount", "--target", &keeper, "sh", "-c", script]).arg(path).status().unwrap().success()
+        );
+    };
+    mount_on_host(&fixture.path("disk"));
+    let mut spec = fixture.shell("second", "cat /slave/name /slave/later/name; ls /private/later");
+    for (target, propagation) in [("/slave", Propagation::Rslave), ("/private", Propagation::Rprivate)] {
+        let kind = MountKind::Bind(BindMount { propagation, ..BindMount::new(fixture.path("disk"), false) });
+        spec.mounts.push(Mount { target: target.into(), kind });
+    }
+    fixture.keeper.create(&spec).unwrap();
+    mount_on_host(&fixture.path("disk/later"));
+    fixture.keeper.start(&spec.id).unwrap();
+    assert_eq!(fixture.wait(&spec.id).code(), 0);
+    assert_eq!(fixture.log_text(&spec.id), "disk\nlater\n");
 }
 
 #[test]

@@ -1,0 +1,80 @@
+//! A mount namespace that has only `/dev`, `/proc` and `/sys`, which a child copies instead of the host's.
+//!
+//! The host has a mount for each container's network namespace and secrets. Copying and detaching all of them for every
+//! new container would take quadratic time. A child in the copy returns to the host's namespace to open a path there.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
+use rustix::process::{fchdir, pivot_root};
+
+use crate::failure::{Stage, StartFailure};
+use crate::init_process::detached::{attach, clone_path, new_mount, open_directory};
+use crate::init_process::failure::AtStage;
+use crate::init_process::namespaces::Namespaces;
+use crate::init_process::root::Root;
+use crate::init_process::user_namespace::with_helper;
+use crate::sys::{self, SingleThread};
+
+/// Creates the namespace, which exists as long as the descriptor is open.
+pub(crate) fn create_blank_namespace(single: &SingleThread) -> io::Result<OwnedFd> {
+    let enter = || {
+        sys::unshare_namespaces(single, libc::CLONE_NEWNS)?;
+        mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+        let trees = ["/dev", "/proc", "/sys"].map(|path| (Path::new(path), clone_path(path, true)));
+        let root = Root::new(new_mount("tmpfs", &[("mode", "700")], 0)?);
+        attach(&root, open_directory("/proc")?)?;
+        root.directory(Path::new(MOUNTPOINT))?;
+        for (path, tree) in trees {
+            attach(tree?, root.directory(path)?)?;
+        }
+        fchdir(&root)?;
+        pivot_root(".", ".")?;
+        Ok(unmount(".", UnmountFlags::DETACH)?)
+    };
+    with_helper(single, enter, |process| Ok(File::open(process.join("ns/mnt"))?.into()))
+}
+
+/// The two mount namespaces of a child that has entered a copy of the blank one.
+#[derive(Debug)]
+pub(super) struct BlankCopy {
+    host: File,
+    own: File,
+}
+
+impl BlankCopy {
+    /// Joins `namespaces` with a copy of `blank` as the mount namespace, and attaches the detached `root` in it.
+    pub(super) fn enter(
+        single: &SingleThread,
+        blank: &OwnedFd,
+        namespaces: &Namespaces<'_>,
+        root: &Root,
+    ) -> Result<Self, StartFailure> {
+        let detail = || "the blank mount namespace".to_owned();
+        let host = File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)?;
+        sys::join_namespaces(single, blank, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
+        namespaces.join()?;
+        attach(root, open_directory(MOUNTPOINT).at(Stage::Rootfs, detail)?).at(Stage::Rootfs, detail)?;
+        Ok(Self { host, own: File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)? })
+    }
+
+    /// Calls `open` in the host's mount namespace.
+    pub(super) fn on_host(
+        &self,
+        single: &SingleThread,
+        open: impl FnOnce() -> Result<OwnedFd, StartFailure>,
+    ) -> Result<OwnedFd, StartFailure> {
+        let join = |namespace| {
+            sys::join_namespaces(single, namespace, libc::CLONE_NEWNS).at(Stage::Namespace, || "mount".to_owned())
+        };
+        join(&self.host)?;
+        let opened = open();
+        join(&self.own).and(opened)
+    }
+}
+
+/// Where the container's root is attached.
+const MOUNTPOINT: &str = "/root";
