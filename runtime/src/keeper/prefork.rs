@@ -26,6 +26,8 @@ pub(super) struct PreforkPool {
     prefix: String,
     next: u64,
     children: Vec<PreforkedChild>,
+    /// A child was taken less than [`REFILL_DELAY`] ago.
+    pub(super) is_resting: bool,
     /// Cgroups left by an earlier keeper with the same socket. Its children in them exit by themselves.
     stale: Vec<CgroupLocation>,
     /// Current delay before retrying their removal. `None` if no retry is scheduled.
@@ -49,7 +51,15 @@ impl PreforkPool {
     pub(super) fn new(host: &Host, target_size: usize) -> Self {
         let target_size = if matches!(host.facts.cgroups, Hierarchy::V1(_)) { target_size } else { 0 };
         let prefix = format!("{}{}-", host.prefork_prefix(), host.instance);
-        Self { target_size, prefix, next: 0, children: Vec::new(), stale: host.prefork_cgroups(), stale_pause: None }
+        Self {
+            target_size,
+            prefix,
+            next: 0,
+            children: Vec::new(),
+            is_resting: false,
+            stale: host.prefork_cgroups(),
+            stale_pause: None,
+        }
     }
 
     pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
@@ -68,7 +78,8 @@ impl Keeper {
         if self.next_serial == 0 {
             return;
         }
-        while self.building == 0 && self.prefork.children.len() < self.prefork.target_size {
+        let wanted = if self.prefork.is_resting { 1 } else { usize::MAX };
+        while self.building == 0 && self.prefork.children.len() < self.prefork.target_size.min(wanted) {
             if let Err(error) = self.prefork_child() {
                 eprintln!("failed to pre-fork a child: {error}; continuing without the pool");
                 self.prefork.target_size = 0;
@@ -110,6 +121,10 @@ impl Keeper {
         let at = self.prefork.children.iter().position(|preforked| preforked.ready && has_same_parent(preforked))?;
         let preforked = self.prefork.children.remove(at);
         self.poller.unwatch(preforked.child.control.as_fd(), preforked.token);
+        if !self.prefork.is_resting {
+            self.prefork.is_resting = true;
+            self.timers.add(REFILL_DELAY, TimerKind::RefillPool);
+        }
         Some((preforked.child, preforked.location))
     }
 
@@ -172,5 +187,7 @@ impl Keeper {
     }
 }
 
+/// How long a pool that is not empty waits to replace a child, so that this does not delay that container's start.
+const REFILL_DELAY: Duration = Duration::from_millis(20);
 /// Initial and maximum delay between attempts to remove stale cgroups.
 const STALE_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));

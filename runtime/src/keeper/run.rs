@@ -152,6 +152,7 @@ impl Keeper {
             TimerKind::ResumeOutput(serial) => self.resume_output(serial),
             TimerKind::LeaseEnd => self.enforce_lease(),
             TimerKind::OomScan => self.oom_scan(),
+            TimerKind::RefillPool => self.prefork.is_resting = false,
             TimerKind::RemoveStale => self.remove_stale(),
         }
     }

@@ -23,6 +23,8 @@ pub(super) enum TimerKind {
     RemoveCgroup(Serial),
     /// Retries removing cgroups left by an earlier keeper.
     RemoveStale,
+    /// Replaces the pre-forked children that were used.
+    RefillPool,
     /// Reads the output of a throttled container again.
     ResumeOutput(Serial),
     /// The lease expires, unless it was renewed.
