@@ -3,6 +3,7 @@
 # run on this machine, and prints the tables of docs/reference/performance.md. As root, on Debian 12 or Ubuntu with Rust.
 # Usage: tests/bench/run.sh [--shoal-alone] [--short] [NAME...]
 #   scale first-answer failover    beside docker.io
+#   form                           init and four joins, beside docker.io
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
 #   move                           the pause of a container that moves with a 1 GB volume
 #   standby standby-memory         snapshots and a failover of PostgreSQL with 1 GB, and a standby of 200,000 files

@@ -7,6 +7,7 @@ mod data_path;
 mod encryption;
 mod engine;
 mod footprint;
+mod form;
 mod growth;
 mod history;
 mod image_fan_out;

@@ -17,6 +17,7 @@ use crate::table::Row;
 pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "scale", run: scale },
     Measurement { name: "first-answer", run: first_response },
+    crate::form::FORM,
     Measurement { name: "failover", run: failover },
     Measurement { name: "idle", run: growth::idle },
     Measurement { name: "growth", run: growth::growth },

@@ -139,6 +139,12 @@ impl Swarm {
         Self::start_hosts(Engine::Shoal, Client::Docker, hosts, &["--debug"])
     }
 
+    /// Like [`Swarm::unjoined`], for either engine and with its default settings.
+    #[must_use]
+    pub fn unjoined_engine(engine: Engine, hosts: usize) -> Self {
+        Self::start_hosts(engine, Client::Docker, hosts, &[])
+    }
+
     /// Runs a CLI command against a host, using the client that formed the swarm.
     #[track_caller]
     pub fn cli(&self, host: usize, arguments: &[&str]) -> CommandOutput {
