@@ -12,7 +12,7 @@ use std::time::Duration;
 use aya::Ebpf;
 use aya::maps::{HashMap, MapData, MapError, ProgramArray};
 use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle, qdisc_add_clsact};
-use aya::programs::{ProgramError, SchedClassifier, TcAttachType};
+use aya::programs::{Program, ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
 use shoal_collections::{SortedMap, SortedSet};
 
@@ -334,6 +334,15 @@ fn replace<K: aya::Pod + Ord, V: aya::Pod>(
 
 /// Loads and pins the object's programs, and fills the tail-call map.
 fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
+    // The verifier needs tens of milliseconds for each program, while the first container waits.
+    std::thread::scope(|scope| {
+        for (_, program) in object.programs_mut() {
+            if let Program::SchedClassifier(classifier) = program {
+                // After any failure, `pin_classifier` loads it again and reports the error.
+                let _started = std::thread::Builder::new().spawn_scoped(scope, || classifier.load());
+            }
+        }
+    });
     [ARRIVE, LEAVE, RELAY]
         .iter()
         .chain(&TAIL_CALLS)

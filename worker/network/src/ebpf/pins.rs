@@ -170,10 +170,12 @@ pub(super) fn loader<'a>() -> EbpfLoader<'a> {
     loader
 }
 
-/// Loads and pins a tc classifier.
+/// Pins a tc classifier, and first loads it if necessary.
 pub(super) fn pin_classifier(object: &mut Ebpf, name: &'static str, directory: &Path) -> Result<(), EbpfError> {
     let classifier: &mut SchedClassifier = program(object, name)?;
-    classifier.load().map_err(|source| EbpfError::Program { what: "load", name, source })?;
+    if classifier.fd().is_err() {
+        classifier.load().map_err(|source| EbpfError::Program { what: "load", name, source })?;
+    }
     classifier.pin(directory.join(name)).map_err(|source| EbpfError::Pin { name: name.to_owned(), source })
 }
 
