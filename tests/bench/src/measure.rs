@@ -38,6 +38,7 @@ const REMOVE: Row = Row { name: "remove 200", unit: "s", target: "10 times faste
 const MEMORY: Row = Row { name: "memory per running container, PSS", unit: "MiB", target: "at most 0.5, aim 0.1" };
 const FIRST_RESPONSE: Row =
     Row { name: "service create -> first HTTP response, median of 10", unit: "ms", target: "at most 400, aim 150" };
+const FIRST_SERVICE: Row = Row { name: "the same for a new swarm's first service", unit: "ms", target: "" };
 const HOST_LOST: Row =
     Row { name: "host partitioned -> all replicas running elsewhere", unit: "s", target: "at most 5, aim 3" };
 const LEADER_LOST: Row =
@@ -104,8 +105,10 @@ fn first_response(engine: Engine) -> Vec<(Row, f64)> {
             took
         })
         .collect();
+    // The first service also waits for the node's eBPF programs.
+    let first = times[0];
     times.sort_by(f64::total_cmp);
-    vec![(FIRST_RESPONSE, times[times.len() / 2])]
+    vec![(FIRST_RESPONSE, times[times.len() / 2]), (FIRST_SERVICE, first)]
 }
 
 fn failover(engine: Engine) -> Vec<(Row, f64)> {

@@ -33,6 +33,9 @@ impl Actor {
         request: EndpointRequest,
     ) -> Result<Endpoint, NetworkError> {
         validate_request(&request)?;
+        if scope == NetworkScope::Swarm {
+            self.load_deferred_programs()?;
+        }
         let on_demand = request.on_demand_networks.clone();
         let ensured = on_demand.into_iter().try_for_each(|network| self.ensure_local(scope, network).map(drop));
         let result = ensured.and_then(|()| self.create_or_reuse_endpoint(scope, request));

@@ -321,6 +321,9 @@ impl Networks {
     ) -> Result<(), NetworkError> {
         self.call(move |actor, scope| {
             actor.scope(scope)?;
+            if !published.is_empty() {
+                actor.load_deferred_programs()?;
+            }
             let vips = actor.set_vips(virtuals);
             actor.data_path(scope)?.set_services(&published).and(vips)
         })

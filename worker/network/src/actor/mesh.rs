@@ -143,6 +143,14 @@ impl DataPath<'_> {
         self.choose_mesh_backend_for(HostFirewall::from_chains(found))
     }
 
+    /// Starts to use programs that were loaded after the scope was opened.
+    pub(super) fn replace_mesh(&mut self, loaded: MeshForwarding) -> Result<(), NetworkError> {
+        *self.mesh =
+            MeshForwarding { firewall: self.mesh.firewall, other_hosts: self.mesh.other_hosts.take(), ..loaded };
+        self.choose_mesh_backend_for(self.mesh.firewall)?;
+        self.update_links()
+    }
+
     /// Chooses again, because there is no notification when IPsec policies change.
     pub(super) fn poll_ipsec_policies(&mut self) -> Result<(), NetworkError> {
         self.choose_mesh_backend_for(self.mesh.firewall)

@@ -26,6 +26,7 @@ mod port_counters;
 mod port_groups;
 mod port_reservation;
 mod probe_replies;
+mod programs;
 mod scope;
 mod start;
 mod verify;

@@ -23,6 +23,9 @@ impl Actor {
     pub(super) fn ensure_network(&mut self, spec: NetworkPlanInput) -> Result<(), NetworkError> {
         validate_spec(&spec)?;
         self.scope(NetworkScope::Swarm)?;
+        if spec.kind == NetworkKind::Overlay {
+            self.load_deferred_programs()?;
+        }
         let record = self.network_record(spec)?;
         let present = link_names(&mut self.executor)?;
         let transport_ready = !record.spec.encrypted || record.tunnel.is_none() || self.tunnel.is_up();

@@ -48,6 +48,8 @@ pub(super) struct ScopeState {
     pub(super) loopback_nat: Ipv6LoopbackNat,
     pub(super) mesh: MeshForwarding,
     pub(super) vip_state: VipState,
+    /// `mesh` and `vip_state` use nftables until something needs their eBPF programs.
+    pub(super) defers_programs: bool,
 }
 
 /// Programs one scope's nftables tables and eBPF maps from the actor's networks and endpoints, which it cannot change.

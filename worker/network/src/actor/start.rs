@@ -148,25 +148,25 @@ impl Actor {
             // This comes first, because the bridge's IPv6 settings exist only if its MTU allows IPv6.
             self.executor.perform(&NetworkPlan::on_host([Step::Mtu { name: bridge.name.clone(), mtu: bridge.mtu }]))?;
         }
-        self.executor.perform(&bridge_plan(
-            &bridge.name,
-            (bridge.gateway, bridge.gateway_ipv6),
-            bridge.mtu,
-            &present,
-        ))?;
+        let plan = bridge_plan(&bridge.name, (bridge.gateway, bridge.gateway_ipv6), bridge.mtu, &present);
+        self.executor.perform(&plan)?;
         let endpoints = files.load_endpoints()?;
+        if scope == Swarm {
+            let hook = self.executor.find_reply_hook(self.config.use_egress_hook);
+            self.reply_hook = hook.map_err(kernel("probe kernel features"))?;
+        }
+        let defers_programs = scope == Swarm && endpoints.is_empty() && self.can_defer_programs(&state);
         // The daemon's choice of mechanisms applies to services only.
         let (vip_translation, mesh_forwarding) = match scope {
             Local => (Mechanism::Nftables, Mechanism::Auto),
+            Swarm if defers_programs => (Mechanism::Nftables, Mechanism::Nftables),
             Swarm => (self.config.vip_translation, self.config.mesh_forwarding),
         };
         let inherited = endpoints.keys().cloned().collect();
         let vip_state = VipState::start(scope, vip_translation, &directory, inherited, &mut self.executor)?;
         let mesh = MeshForwarding::open(scope, mesh_forwarding, &self.config, &mut self.executor)?;
-        let preserves_client_ip = scope == Local || self.choose_return_path(&mesh)?;
+        let preserves_client_ip = scope == Local || self.has_return_path(&mesh);
         let port_reservations = PortReservations::new(port_conflicts, self.config.migration_marker.clone());
-        let rules = KnownRules::default();
-        let loopback_nat = Ipv6LoopbackNat::default();
         self.scopes.insert(
             scope,
             ScopeState {
@@ -175,10 +175,11 @@ impl Actor {
                 bridge,
                 preserves_client_ip,
                 port_reservations,
-                rules,
-                loopback_nat,
+                rules: KnownRules::default(),
+                loopback_nat: Ipv6LoopbackNat::default(),
                 mesh,
                 vip_state,
+                defers_programs,
             },
         );
 
@@ -228,16 +229,14 @@ impl Actor {
         Ok(())
     }
 
-    /// Finds out how tasks' replies can return to the host that forwarded the request. Returns whether tasks can see
-    /// the source addresses of clients of published ports.
-    fn choose_return_path(&mut self, mesh: &MeshForwarding) -> Result<bool, NetworkError> {
-        let hook = self.executor.find_reply_hook(self.config.use_egress_hook);
-        self.reply_hook = hook.map_err(kernel("probe kernel features"))?;
+    /// Returns whether tasks' replies return to the host that forwarded the request, so that tasks can see the source
+    /// addresses of clients of published ports.
+    fn has_return_path(&self, mesh: &MeshForwarding) -> bool {
         let is_possible = mesh.has_programs() || self.reply_hook != ReplyHook::Missing;
         if !is_possible {
             tracing::warn!("{NO_RETURN_PATH}");
         }
-        Ok(self.config.keep_client_addresses.unwrap_or(is_possible))
+        self.config.keep_client_addresses.unwrap_or(is_possible)
     }
 
     /// Chooses the addresses and MTU of a scope's bridge.

@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
-use super::fabric::{Host, connect, is_dropped, task_address, within};
+use super::fabric::{Fabric, Host, connect, ingress, is_dropped, serve, service, task_address, task_request, within};
 use super::mesh::{Mesh, at, one_socket_via_all_hosts, sample_backends};
 use crate::{Mechanism, NetworkConfig};
 
@@ -66,6 +66,28 @@ async fn an_upgraded_host_serves_and_isolates_before_it_hears_from_a_manager() {
     let _upgraded = host.start_swarm(NetworkConfig { mesh_forwarding: Mechanism::Ebpf, ..host.config() });
     assert!(is_dropped(&host.exec_root.join("netns/task103"), SocketAddr::new(task_address(104), 80)));
     one_socket_via_all_hosts(&mesh);
+}
+
+#[tokio::test]
+async fn a_host_without_tasks_loads_its_programs_for_the_first_published_port() {
+    let fabric = Fabric::new(3);
+    let [entry, other, client] = &fabric.hosts[..] else { panic!("expected three hosts") };
+    filter(entry, DROPS);
+    let at_entry = entry.start_with_ingress().await;
+    let at_other = other.start_with_ingress().await;
+    at_entry.set_peers(ingress(), vec![other.peer(&[task_address(101)])]).await.unwrap();
+    at_other.set_peers(ingress(), vec![entry.peer(&[])]).await.unwrap();
+    at_entry.set_services(Vec::new(), Vec::new()).await.unwrap();
+    serve(&at_other.create_endpoint(task_request(101)).await.unwrap(), "task101");
+    assert!(other.exec_root.join("bpf").exists());
+    assert!(!entry.exec_root.join("bpf").exists());
+
+    // Only the programs get past this firewall.
+    at_entry.set_services(vec![service(8080, &[101])], Vec::new()).await.unwrap();
+    let (tasks, clients) = sample_backends(&client.namespace, at(entry.address()), 1);
+    assert_eq!((tasks["task101"], clients), (2, vec![client.address().to_string()]));
+    assert_eq!(at_entry.verify().await.unwrap(), Vec::<String>::new());
+    assert_eq!(at_other.verify().await.unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
