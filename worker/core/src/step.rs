@@ -152,6 +152,7 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         return Step::Advance(TaskState::Preparing, "preparing".into());
     }
     let lacks_endpoint = machine.needs_endpoint() && machine.endpoint.is_none();
+    let has_host_ports = machine.task().is_some_and(|task| !task.host_ports.is_empty());
     match &machine.container {
         ContainerPhase::Unusable => Step::Perform(Operation::RemoveContainer),
         // Its namespace is gone, so it would run without a network.
@@ -159,6 +160,11 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         ContainerPhase::Created => decide_start(machine, context),
         _ => match machine.image {
             ImageStatus::Unknown => Step::WantImage,
+            // Even a local image may need a request to its registry, so the endpoint is created meanwhile. Host ports
+            // are not taken before the task can use them.
+            ImageStatus::Waiting(_) if lacks_endpoint && !has_host_ports && context.has_networks(machine) => {
+                Step::Perform(Operation::CreateEndpoint)
+            }
             ImageStatus::Waiting(_) => Step::Wait,
             ImageStatus::Ready(_) => match context.secret_availability(machine) {
                 // Show the reason in the task's status. The next successful step clears it.
