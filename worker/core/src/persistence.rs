@@ -40,7 +40,8 @@ struct PendingWrite {
 
 impl WriteQueue {
     /// Takes the actions from one call of the core. Returns the update to record and the actions that may start once it
-    /// is recorded. Recording must survive a daemon crash, but need not be synced.
+    /// is recorded, or earlier if [`Action::can_precede_record`]. Recording must survive a daemon crash, but need not be
+    /// synced.
     pub fn submit(&mut self, actions: Vec<Action>) -> (StateUpdate, Vec<Action>) {
         let mut update = StateUpdate::default();
         let mut ready = Vec::new();
@@ -103,6 +104,22 @@ impl StateUpdate {
     fn merge(&mut self, later: Self) {
         self.assignments = later.assignments.or(self.assignments.take());
         self.ended = later.ended.or(self.ended.take());
+    }
+}
+
+impl Action {
+    /// Returns whether this may start while the update from the same call is being recorded. If the daemon is killed in
+    /// between, the next one returns the data path to the previous record, and the leader has had no acknowledgement.
+    #[must_use]
+    pub fn can_precede_record(&self) -> bool {
+        matches!(
+            self,
+            Self::Pull { .. }
+                | Self::EnsureNetwork { .. }
+                | Self::SetPeers { .. }
+                | Self::SetServices(_)
+                | Self::CreateEndpoint(_)
+        )
     }
 }
 

@@ -326,11 +326,14 @@ impl Driver {
             self.applied = None;
         }
         let actions = self.core.handle_all(self.clock.now(), inputs);
-        let (update, ready) = self.write_queue.submit(actions);
+        let (update, mut ready) = self.write_queue.submit(actions);
         if let Some(set) = &update.assignments {
             self.assignments.send_replace(Arc::clone(set));
         }
         if !update.is_empty() {
+            for action in ready.extract_if(.., |action| action.can_precede_record()) {
+                self.dispatch(action);
+            }
             let state = self.state.clone();
             match spawn_blocking(move || state.save_volatile(&update)).await {
                 Ok(Ok(())) => {}
