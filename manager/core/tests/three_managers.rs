@@ -242,6 +242,15 @@ fn member_with_a_longer_log_campaigns_early() {
 }
 
 #[test]
+fn a_new_manager_becomes_a_voter_after_the_first_heartbeat_that_it_answers() {
+    let mut managers = Managers::swarm();
+    managers.join(4);
+    let joined_at = managers.now;
+    managers.advance_until(|managers| managers.planes[&1].voters().len() == 4);
+    assert!(managers.now.since(joined_at) <= Duration::from_millis(100), "its snapshot waited for another heartbeat");
+}
+
+#[test]
 fn a_follower_that_cannot_decode_an_entry_halts_and_never_leads() {
     let mut managers = Managers::swarm();
     let others: Vec<u64> = managers.planes.keys().copied().filter(|at| *at != 1).collect();

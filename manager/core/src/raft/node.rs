@@ -355,6 +355,15 @@ impl RaftNode {
         self.node.mut_store().offer_snapshot(Some(snapshot));
         self.offered = Some(store_snapshot);
         self.snapshot_age = 0;
+        // raft-rs would ask for it again only after the next heartbeat.
+        let first = self.node.store().first();
+        for id in self.learners().into_iter().chain(self.voters()) {
+            let raft = &mut self.node.raft;
+            let waits = raft.prs().get(id).is_some_and(|it| it.next_idx < first && it.pending_request_snapshot == 0);
+            if waits && id != raft.id && raft.state == StateRole::Leader {
+                raft.send_append(id);
+            }
+        }
     }
 
     /// Resets the apply budget at the start of a call.
