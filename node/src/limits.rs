@@ -8,6 +8,10 @@ use std::time::Duration;
 /// hundred megabytes, and short enough that a service manager does not time out.
 pub const SWARM_LOAD_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long `swarm join` waits for a new manager to become a voter, so that the next command can rely on the larger
+/// quorum. A small swarm needs milliseconds. With a large one, the manager catches up in the background.
+pub(crate) const VOTER_WAIT: Duration = Duration::from_secs(2);
+
 /// Timeout for obtaining a certificate. A manager without a leader finds one within this time or not at all.
 pub const ENROLL_TIMEOUT: Duration = Duration::from_secs(20);
 

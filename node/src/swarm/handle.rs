@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::address::AddressFlags;
 use super::{Membership, RestoreParameters, SwarmError, SwarmView};
-use crate::limits::{LOCK_TIMEOUT, SWARM_LOAD_TIMEOUT};
+use crate::limits::{LOCK_TIMEOUT, SWARM_LOAD_TIMEOUT, VOTER_WAIT};
 
 /// The parameters of `swarm init`.
 #[derive(Debug, Clone, Default)]
@@ -103,14 +103,24 @@ impl SwarmHandle {
         self.call(|reply| Request::Restore(Box::new(parameters), reply)).await?
     }
 
-    /// Joins a swarm and waits until a manager has accepted this node's session.
+    /// Joins a swarm and waits until a manager has accepted this node's session. A manager also waits briefly until it
+    /// is a voter.
     ///
     /// # Errors
     /// After [`SwarmError::JoinTimeout`], the join continues in the background. After any other error, the node is in
     /// no swarm.
     pub async fn join(&self, parameters: JoinParameters) -> Result<(), SwarmError> {
         self.call(|reply| Request::Join(Box::new(parameters), reply)).await??;
-        if self.wait_until_registered().await { Ok(()) } else { Err(SwarmError::JoinTimeout) }
+        if !self.wait_until_registered().await {
+            return Err(SwarmError::JoinTimeout);
+        }
+        if let Some(manager) = &self.view().manager {
+            let voting = manager.wait_for_status(|status| {
+                status.members.iter().any(|it| it.is_voter && it.member.raft_id == status.raft_id)
+            });
+            let _catching_up = tokio::time::timeout(VOTER_WAIT, voting).await;
+        }
+        Ok(())
     }
 
     /// Waits until a manager has accepted this node's session. Returns false after a timeout.
