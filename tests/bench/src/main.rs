@@ -31,8 +31,7 @@ fn main() {
     if let [flag, other, names @ ..] = &selected[..]
         && flag == "--against"
     {
-        let outcome = against::compare(other.as_ref(), names).inspect_err(|error| eprintln!("{error}"));
-        std::process::exit(outcome.map_or(2, |is_as_good| i32::from(!is_as_good)));
+        std::process::exit(against::compare(other.as_ref(), names));
     }
     let mut flag =
         |name| selected.iter().position(|word| word == name).map(|position| selected.remove(position)).is_some();

@@ -31,6 +31,8 @@ pub(crate) fn measure(length: RunLength) {
     let measuring = std::thread::spawn(move || {
         hide_unified_hierarchy();
         let directory = tempfile::Builder::new().prefix("shoal-oci-").tempdir().expect("failed to create a directory");
+        // All runtimes keep their state in a tmpfs, as they do on a host.
+        mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("failed to mount /run");
         create_bundle(directory.path());
         compare(directory.path(), rounds);
         check_leaks(directory.path(), leak_runs);
@@ -48,11 +50,10 @@ fn hide_unified_hierarchy() {
     }
 }
 
-/// Creates a bundle with runc's default configuration. All runtimes keep their state in a tmpfs, as they do in `/run`.
-fn create_bundle(bundle: &Path) {
+/// Creates a bundle with runc's default configuration.
+pub(crate) fn create_bundle(bundle: &Path) {
     fs::create_dir_all(bundle.join("rootfs/bin")).expect("failed to create a directory");
     fs::copy("/bin/busybox", bundle.join("rootfs/bin/true")).expect("failed to copy busybox");
-    mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("failed to mount /run");
     run_ok(RUNC, &["spec", "--bundle", &bundle.to_string_lossy()]);
     let path = bundle.join("config.json");
     let mut config: Value = serde_json::from_slice(&fs::read(&path).expect("no config.json")).expect("invalid JSON");
