@@ -50,7 +50,8 @@ hosts | migrate)
 esac
 missing=()
 for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry dockerd:docker.io ip:iproute2 curl:curl haproxy:haproxy \
-    crun:crun runc:runc busybox:busybox-static nginx:nginx-light h2load:nghttp2-client wrk:wrk openssl:openssl; do
+    crun:crun runc:runc busybox:busybox-static nginx:nginx-light h2load:nghttp2-client wrk:wrk openssl:openssl \
+    podman:podman iptables:iptables; do
     command -v "${pair%%:*}" >/dev/null || [ -x "/usr/sbin/${pair%%:*}" ] || missing+=("${pair##*:}")
 done
 if [ ${#missing[@]} -gt 0 ]; then
