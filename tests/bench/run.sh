@@ -11,6 +11,7 @@
 #   history                        the cost of the usage history of 100 services, and the time to read a week
 #   access                         the CPU time of the permission check with 1,000 users and 1,000 stacks
 #   engine                         run, build, push, save and pull, beside docker.io
+#   run                            only its run, also beside podman
 #   oci-runtime                    run of /bin/true, beside crun and runc
 #   releases                       shoal up, beside Compose and docker.io
 #   proxy proxy-failures h2spec    HTTPS routes, beside nginx, HAProxy and Traefik

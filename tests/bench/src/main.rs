@@ -40,7 +40,7 @@ fn main() {
         .iter()
         .map(|measurement| measurement.name)
         .chain(data_path::names())
-        .chain([engine::NAME])
+        .chain([engine::NAME, engine::run::NAME])
         .chain(proxy::ALL.map(|(name, _)| name))
         .chain([oci_runtime::NAME])
         .collect();
@@ -76,5 +76,7 @@ fn main() {
     }
     if selected.is_empty() || selected.iter().any(|name| name == engine::NAME) {
         engine::measure(engines, length);
+    } else if selected.iter().any(|name| name == engine::run::NAME) {
+        engine::run::measure(engines, length);
     }
 }

@@ -10,6 +10,9 @@ use super::testbed::{Samples, Testbed, time};
 use crate::data_path::RunLength;
 use crate::table::{Row, Table};
 
+/// The command-line name that selects only this part of the engine benchmarks.
+pub(crate) const NAME: &str = "run";
+
 /// These rounds are quick, and fewer would be too noisy to compare, even in a short run.
 const ROUNDS: usize = 21;
 const RUN: Row = Row { name: "`docker run --rm IMAGE true`", unit: "ms", target: "12 times faster" };
