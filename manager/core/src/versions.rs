@@ -41,18 +41,22 @@ pub(crate) fn check_managers(
 /// call [`check_request_version`] first.
 #[must_use]
 pub fn needs_version_check(request: &ControlRequest) -> bool {
-    required::for_request(request) > FormatVersion::V1
+    required::for_request(&Tables::default(), request) > FormatVersion::V1
 }
 
 /// Checks that every manager among `nodes` supports what the request uses.
 ///
 /// # Errors
 /// Fails with the names of the managers that do not.
-pub fn check_request_version(nodes: &[NodeView], request: &ControlRequest) -> Result<(), ControlError> {
+pub fn check_request_version(
+    tables: &Tables,
+    nodes: &[NodeView],
+    request: &ControlRequest,
+) -> Result<(), ControlError> {
     let managers = nodes.iter().map(|view| &view.node).filter(|node| node.manager.is_some());
     // A manager that is still joining has not reported its version. The leader checked it at the join.
     let known = managers.filter(|node| !node.description.hostname.is_empty());
-    check_supported(known, required::for_request(request))
+    check_supported(known, required::for_request(tables, request))
 }
 
 fn check_supported<'a>(managers: impl Iterator<Item = &'a Node>, required: FormatVersion) -> Result<(), ControlError> {

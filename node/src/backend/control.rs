@@ -82,7 +82,9 @@ impl ControlClient {
         super::audit_notes::note(&self.manager, &request).await;
         if needs_version_check(&request) {
             match self.send(ControlRequest::ListNodes).await? {
-                ControlReply::Nodes(nodes) => check_request_version(&nodes, &request).map_err(to_api_error)?,
+                ControlReply::Nodes(nodes) => {
+                    check_request_version(&self.tables().await?, &nodes, &request).map_err(to_api_error)?;
+                }
                 other => return Err(unexpected(&other)),
             }
         }

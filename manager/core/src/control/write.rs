@@ -30,7 +30,8 @@ pub(crate) fn write(
     reports: &ReportedVolumes,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
-    let (in_use, required) = (in_use(pending_state.tables()), required::for_request(&request));
+    let in_use = in_use(pending_state.tables());
+    let required = required::for_request(pending_state.tables(), &request);
     check_managers(pending_state.tables(), in_use, required)?;
     let reply = apply(pending_state, random, members, reports, request)?;
     // Keep older nodes from becoming managers, even if they could decode what the request wrote.

@@ -60,7 +60,11 @@ fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
 }
 
 /// The version that the managers need for the swarm's labels.
-fn for_swarm_labels(labels: &Labels) -> FormatVersion {
+fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
+    // Every update repeats the options of routes that an earlier release stored and ignored.
+    let stored = |key: &String| tables.cluster().and_then(|cluster| cluster.spec.labels.get(key));
+    let labels = &mut labels.clone();
+    labels.retain(|key, value| !key.starts_with(label::ROUTE_OPTION_PREFIX) || stored(key) != Some(value));
     // An older leader would ignore the default for waiting, and store a misplaced or misspelled label unchecked.
     let waits = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
     let routes = labels.keys().any(|key| key.starts_with(ProxySettings::PREFIX) || key.starts_with(ACME_PREFIX));
@@ -71,7 +75,7 @@ fn for_swarm_labels(labels: &Labels) -> FormatVersion {
 }
 
 /// The version that the managers need for the writes that a request causes.
-pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
+pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
         Request::PauseHost { .. } => V16,
@@ -91,7 +95,7 @@ pub(crate) fn for_request(request: &ControlRequest) -> FormatVersion {
         },
         Request::ListProtections { .. } | Request::Protect { .. } => V9,
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
-        Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(&spec.labels)),
+        Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(tables, &spec.labels)),
         // An older leader would store the label, and start the node's tasks elsewhere without their data.
         Request::UpdateNode { spec, .. } if label::boolean(&spec.labels, label::MAINTENANCE) == Ok(Some(true)) => {
             FormatVersion::V15

@@ -160,6 +160,17 @@ fn a_default_that_an_earlier_release_stored_has_no_effect_until_it_is_set_again(
 }
 
 #[test]
+fn a_default_that_an_earlier_release_stored_does_not_block_updates_during_an_upgrade() {
+    let stored = "shoal.route.allow=10.0.0.0/8 shoal.route.compress=true";
+    let older = NodeDescription { format_version: FormatVersion::V11, ..description() };
+    let host = Host::swarm_with(Default::default(), older.clone());
+    let mut host = host.restart_with(|state| state.change_cluster(|cluster| cluster.spec.labels = labels(stored)));
+    host.open_with(older);
+    configure(&mut host, &format!("{stored} team=web")).unwrap();
+    assert_refused(configure(&mut host, "shoal.route.allow=::1"), "format version 16");
+}
+
+#[test]
 fn a_pause_outlasts_a_deploy_but_not_a_change_of_the_hosts_stack() {
     let mut host = swarm();
     let route = format!("http://a.com:80 {IN_SHOP}");

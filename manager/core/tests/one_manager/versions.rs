@@ -135,7 +135,7 @@ fn features_of_version_4_are_refused_until_the_managers_support_them() {
         assert_eq!(error.message, "this change requires format version 4 on every manager: upgrade or demote one");
         let Ok(ControlReply::Nodes(nodes)) = host.request(ControlRequest::ListNodes) else { panic!("expected nodes") };
         assert!(needs_version_check(&request) && !needs_version_check(&create_web()));
-        assert_eq!(check_request_version(&nodes, &request).unwrap_err().message, error.message);
+        assert_eq!(check_request_version(host.plane.tables(), &nodes, &request).unwrap_err().message, error.message);
         host.open_with(described("one", FormatVersion::V4));
         host.request(request).unwrap();
         assert_eq!(version_in_use(&host), FormatVersion::V4);
