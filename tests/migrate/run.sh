@@ -219,6 +219,15 @@ test_kill() {
     done
     ((kills > 4)) || fail "only $kills steps were interrupted"
 
+    step "an interrupted revert does not overwrite what another program wrote to Docker's copy"
+    killed_at=()
+    kill_at_next_step '^container: stopping' revert admin@host1
+    local late=/var/lib/docker/volumes/container/_data/late
+    on host1 touch $late
+    refused "was written after" migrate revert admin@host1
+    on host1 rm $late
+    pair_serves shoal
+
     step "kill finish at each step in turn"
     while kill_at_next_step . finish --yes admin@host1; do :; done
     pair_serves shoal

@@ -31,7 +31,7 @@ pub(super) struct Record {
     pub(super) ready: SortedMap<String, usize>,
     /// By Docker's ID: a container's restart policy before the move.
     pub(super) policies: SortedMap<String, RestartPolicyConfig>,
-    /// By host: its Unix time after the final copy from Docker. Empty once a copy back has begun.
+    /// By host: its Unix time after the final copy from Docker, or after the last copy back. Empty during a copy back.
     pub(super) copied_at: SortedMap<String, f64>,
     /// Why the last move went back. Empty if it did not.
     pub(super) failure: String,

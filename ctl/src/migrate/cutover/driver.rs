@@ -141,12 +141,11 @@ impl<'a> Driver<'a> {
             Step::CopyLive(from) => {
                 if from == System::Shoal {
                     services::warn_of_updates(members(from));
-                    self.release_docker_volumes().await?;
                 }
                 services::locate(fleet, members(from), &mut self.record.group).await?;
-                self.copier.copy(fleet, from, &self.record.group, false).await
+                self.copy(from, false).await
             }
-            Step::CopyFinal(from) => self.copier.copy(fleet, from, &self.record.group, true).await,
+            Step::CopyFinal(from) => self.copy(from, true).await,
             Step::Stop(system) => {
                 // Only the tasks show where the data is, and Docker deletes them.
                 services::locate(fleet, members(system), &mut self.record.group).await?;
@@ -187,7 +186,7 @@ impl<'a> Driver<'a> {
 
     async fn enter(&mut self, phase: Phase) -> Result<(), Error> {
         if phase == Phase::Returning {
-            self.release_docker_volumes().await?;
+            volumes::check_unwritten(self.fleet, &self.record).await?;
         }
         let mut record = Record { phase, ..self.record.clone() };
         if self.record.phase == Phase::Stopping && phase == Phase::Starting {
@@ -208,10 +207,16 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Allows a copy to overwrite them. From then on, their times no longer show what others have written.
-    async fn release_docker_volumes(&mut self) -> Result<(), Error> {
+    async fn copy(&mut self, from: System, is_final: bool) -> Result<(), Error> {
+        if from == System::Docker {
+            return self.copier.copy(self.fleet, from, &self.record.group, is_final).await;
+        }
         volumes::check_unwritten(self.fleet, &self.record).await?;
+        // While the copy writes to Docker's volumes, their times do not show what others write.
         self.record.copied_at.clear();
+        self.record.store(self.fleet).await?;
+        self.copier.copy(self.fleet, from, &self.record.group, is_final).await?;
+        self.record.copied_at = self.copier.copied_at();
         self.record.store(self.fleet).await
     }
 
