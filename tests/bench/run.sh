@@ -12,6 +12,7 @@
 #   access                         the CPU time of the permission check with 1,000 users and 1,000 stacks
 #   engine                         run, build, push, save and pull, beside docker.io
 #   run                            only its run, also beside podman
+#   pull                           the pull of an image with many real files, beside docker.io
 #   oci-runtime                    run of /bin/true, beside crun and runc
 #   releases                       shoal up, beside Compose and docker.io
 #   proxy proxy-failures h2spec    HTTPS routes, beside nginx, HAProxy and Traefik
@@ -52,7 +53,7 @@ esac
 missing=()
 for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry dockerd:docker.io ip:iproute2 curl:curl haproxy:haproxy \
     crun:crun runc:runc busybox:busybox-static nginx:nginx-light h2load:nghttp2-client wrk:wrk openssl:openssl \
-    podman:podman iptables:iptables; do
+    podman:podman iptables:iptables git:git make:make python3:python3 update-ca-certificates:ca-certificates; do
     command -v "${pair%%:*}" >/dev/null || [ -x "/usr/sbin/${pair%%:*}" ] || missing+=("${pair##*:}")
 done
 if [ ${#missing[@]} -gt 0 ]; then

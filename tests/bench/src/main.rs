@@ -40,7 +40,7 @@ fn main() {
         .iter()
         .map(|measurement| measurement.name)
         .chain(data_path::names())
-        .chain([engine::NAME, engine::run::NAME])
+        .chain([engine::NAME, engine::pull::NAME, engine::run::NAME])
         .chain(proxy::ALL.map(|(name, _)| name))
         .chain([oci_runtime::NAME])
         .collect();
@@ -78,5 +78,8 @@ fn main() {
         engine::measure(engines, length);
     } else if selected.iter().any(|name| name == engine::run::NAME) {
         engine::run::measure(engines, length);
+    }
+    if selected.is_empty() || selected.iter().any(|name| name == engine::pull::NAME) {
+        engine::pull::measure(engines, length);
     }
 }

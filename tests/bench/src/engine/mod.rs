@@ -5,7 +5,9 @@
 
 mod builds;
 mod contexts;
+mod debian_image;
 mod logs;
+pub(crate) mod pull;
 pub(crate) mod run;
 mod testbed;
 mod transfers;
