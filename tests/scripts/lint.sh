@@ -11,6 +11,7 @@ if [ ! -x "$tools/bin/mypy" ]; then
 fi
 "$tools/bin/ruff" check --quiet --no-cache --line-length 120 tests deploy
 "$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" tests/formats/recorder
+"$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" deploy/link-order
 "$tools/bin/mypy" --strict --no-error-summary --cache-dir "$tools/cache" --ignore-missing-imports deploy/examples/web-app/app \
     tests/cluster/tests/cluster/alerts/receivers.py
 npm --prefix ctl/ui ci --ignore-scripts --no-audit --no-fund --loglevel error
@@ -25,6 +26,7 @@ shellcheck deploy/sandbox.sh tests/{release,release-files,run,upgrade}.sh \
     tests/hosts/{init,systemctl} tests/scripts/debian-root.sh
 shellcheck deploy/examples/floating/*.sh
 shellcheck tests/proxy/run.sh
+shellcheck deploy/link-order/workload.sh
 shellcheck tests/migrate/files/image/{count,database}
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
     tests/cluster/src/flaky.c deploy/demo/keep/api.c tests/hosts/log-commands.c

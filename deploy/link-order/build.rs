@@ -1,0 +1,18 @@
+//! The build script of `shoal-runtime`, and a part of that of `shoald`. It links an optimized program with the linker
+//! script of its name in this directory. See README.md.
+
+use std::env;
+use std::path::Path;
+
+pub(crate) fn main() {
+    let variable = |name| env::var(name).unwrap_or_default();
+    let directory = Path::new(&variable("CARGO_MANIFEST_DIR")).with_file_name("deploy/link-order");
+    // Cargo runs this again if the sources move. The program's main.rs tracks the linker script, because a change that
+    // is tracked here compiles the package's library again.
+    println!("cargo::rerun-if-changed={}/build.rs", directory.display());
+    // mold and gold do not support INSERT.
+    let is_default_linker = !variable("CARGO_ENCODED_RUSTFLAGS").contains("-fuse-ld");
+    if variable("OPT_LEVEL") != "0" && is_default_linker {
+        println!("cargo::rustc-link-arg-bins=-T{}/{}.ld", directory.display(), variable("CARGO_PKG_NAME"));
+    }
+}
