@@ -1,7 +1,6 @@
 //! Reads the memory and CPU usage of processes from /proc.
 
 use std::fs;
-use std::thread::park_timeout;
 use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
@@ -10,7 +9,7 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 use shoal_cluster_tests::{Engine, Swarm, wait_for};
 
-use crate::measurement::WAIT_TIMEOUT;
+use crate::measurement::{WAIT_TIMEOUT, pause};
 
 /// Returns the proportional set size of a process in KiB, or zero if it has exited.
 pub(crate) fn proportional_kib(pid: &str) -> u64 {
@@ -92,7 +91,7 @@ pub(crate) fn settle(swarm: &Swarm) -> f64 {
     let total = || pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>();
     wait_for("the daemon is idle", WAIT_TIMEOUT, || {
         let before = total();
-        park_timeout(Duration::from_millis(500));
+        pause(Duration::from_millis(500));
         let after = total();
         if after - before < 0.025 { Ok(after) } else { Err(format!("used {:.2} s", after - before)) }
     })

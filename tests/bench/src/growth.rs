@@ -1,13 +1,12 @@
 //! What a host's daemon and keeper cost when idle, how that grows with ports and containers, and what a daemon's
 //! absence costs its tasks.
 
-use std::thread::park_timeout;
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Engine, HttpPoller, Swarm};
 
 use crate::footprint::{engine_processes, mib, resident_parts_kib, settle};
-use crate::measurement::wait_containers;
+use crate::measurement::{pause, wait_containers};
 use crate::table::Row;
 
 const IDLE: Row = Row { name: "idle manager with its helper processes, RSS", unit: "MiB", target: "at most 35" };
@@ -25,7 +24,7 @@ pub(crate) fn idle(engine: Engine) -> Vec<(Row, f64)> {
     let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
     let registry = swarm.start_registry();
     swarm.cli_ok(&format!("pull {}", registry.push_shell("shell", "1")));
-    park_timeout(Duration::from_secs(15));
+    pause(Duration::from_secs(15));
     let parts: Vec<_> = engine_processes(engine, &swarm).iter().map(|pid| resident_parts_kib(pid)).collect();
     let anonymous = mib(parts.iter().map(|(anonymous, _)| anonymous).sum());
     let files = mib(parts.iter().map(|(_, files)| files).sum());
@@ -97,7 +96,7 @@ pub(crate) fn daemon_away(engine: Engine) -> Vec<(Row, f64)> {
     let addresses = swarm.hosts.iter().map(|host| host.port(8080)).collect();
     let poller = HttpPoller::start(swarm.external_namespace(), addresses, 100);
     swarm.hosts[2].kill();
-    park_timeout(Duration::from_secs(30));
+    pause(Duration::from_secs(30));
     swarm.hosts[2].start_daemon();
     swarm.wait_ready(3);
     let after = swarm.wait_running(0, "web", 6, &[]);

@@ -1,7 +1,6 @@
 //! What the usage history costs a node with 100 tasks, and how long a week of one service takes to read.
 
 use std::fs;
-use std::thread::park_timeout;
 use std::time::{Duration, Instant, SystemTime};
 
 use shoal_cluster_tests::{Api, Client, Engine, Swarm};
@@ -10,7 +9,7 @@ use shoal_history::{Frame, Sample, Store};
 
 use crate::footprint::{cpu_seconds, engine_processes, settle};
 use crate::interrupt;
-use crate::measurement::wait_containers;
+use crate::measurement::{pause, wait_containers};
 use crate::table::Row;
 
 const CPU: Row = Row { name: "CPU for the history of 100 services", unit: "% of a core", target: "at most 0.2" };
@@ -57,7 +56,7 @@ fn cpu_percent(swarm: &Swarm) -> f64 {
     for sample in 0..SAMPLES {
         let start = Duration::from_secs(first + u64::from(sample) * SAMPLE_SECONDS) - Duration::from_millis(100);
         let [before, between, after] = [0, 1, 2].map(|offset| {
-            park_timeout((start + Duration::from_secs(offset)).saturating_sub(unix_time()));
+            pause((start + Duration::from_secs(offset)).saturating_sub(unix_time()));
             pids.iter().map(|pid| cpu_seconds(pid)).sum::<f64>()
         });
         seconds += (between - before) - (after - between);

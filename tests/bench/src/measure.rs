@@ -9,7 +9,7 @@ use crate::encryption::ENCRYPTION;
 use crate::footprint::{engine_processes, mib, proportional_kib};
 use crate::growth;
 use crate::image_fan_out::IMAGE_FAN_OUT;
-use crate::measurement::{Measurement, WAIT_TIMEOUT, wait_containers};
+use crate::measurement::{Measurement, WAIT_TIMEOUT, pause, wait_containers};
 use crate::metrics::METRICS;
 use crate::moves::MOVES;
 use crate::table::Row;
@@ -96,7 +96,7 @@ fn first_response(engine: Engine) -> Vec<(Row, f64)> {
                 let accepts = || TcpStream::connect_timeout(&server, Duration::from_millis(2)).is_ok();
                 while !(accepts() && http_get(server).is_ok()) {
                     assert!(started.elapsed() < WAIT_TIMEOUT, "{server} does not respond");
-                    std::thread::park_timeout(Duration::from_millis(1));
+                    pause(Duration::from_millis(1));
                 }
             });
             let took = started.elapsed().as_secs_f64() * 1000.0;

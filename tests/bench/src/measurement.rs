@@ -23,3 +23,9 @@ pub(crate) fn wait_containers(host: &Host, count: usize) {
         if list.code == 0 && running == count { Ok(()) } else { Err(format!("{running} running; {}", list.err)) }
     });
 }
+
+/// Lets `time` pass. `park_timeout` would return at once after a scoped thread or a channel has unparked this thread.
+pub(crate) fn pause(time: Duration) {
+    // tidy: allow sleep-in-test: the passing of this time is a part of the benchmark's method
+    std::thread::sleep(time);
+}

@@ -3,14 +3,13 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
-use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{Client, Engine, Swarm, in_netns};
 
 use crate::footprint::{cpu_seconds, engine_processes, settle};
 use crate::interrupt;
-use crate::measurement::{Measurement, wait_containers};
+use crate::measurement::{Measurement, pause, wait_containers};
 use crate::table::Row;
 
 pub(crate) const METRICS: Measurement = Measurement { name: "metrics", run: metrics };
@@ -53,8 +52,8 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
         swarm.hosts[0].restart_with_all(flag);
         swarm.wait_ready(1);
         wait_containers(&swarm.hosts[0], TASKS);
-        park_timeout(WARM_UP);
-        let (cpu, elapsed) = cpu_during(&swarm, || park_timeout(IDLE_TIME));
+        pause(WARM_UP);
+        let (cpu, elapsed) = cpu_during(&swarm, || pause(IDLE_TIME));
         cpu / elapsed.as_secs_f64()
     };
     let (without, with) = (idle(None), idle(Some(format!("--metrics-addr=0.0.0.0:{PORT}"))));
@@ -68,7 +67,7 @@ fn metrics(engine: Engine) -> Vec<(Row, f64)> {
     let first = above_idle(&mut || bytes = scrape(&swarm));
     let total = above_idle(&mut || {
         for _ in 0..SCRAPES {
-            park_timeout(SCRAPE_PAUSE);
+            pause(SCRAPE_PAUSE);
             scrape(&swarm);
         }
     });

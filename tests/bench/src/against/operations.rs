@@ -8,13 +8,12 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{Api, Client, Engine, Registry, Swarm, http_get, in_netns};
 
 use crate::footprint::{engine_processes, mib, resident_kib};
-use crate::measurement::WAIT_TIMEOUT;
+use crate::measurement::{WAIT_TIMEOUT, pause};
 
 pub(super) struct Operation {
     pub(super) name: &'static str,
@@ -172,7 +171,7 @@ fn restart(testbed: &mut Testbed) -> Vec<f64> {
     assert_eq!(host.stop(), Some(0));
     host.start_daemon();
     testbed.swarm.wait_ready(1);
-    park_timeout(Duration::from_millis(200));
+    pause(Duration::from_millis(200));
     vec![mib(engine_processes(Engine::Shoal, &testbed.swarm).iter().map(|pid| resident_kib(pid)).sum())]
 }
 
@@ -215,7 +214,7 @@ fn poll(mut is_done: impl FnMut() -> bool) {
     let started = Instant::now();
     while !is_done() {
         assert!(started.elapsed() < WAIT_TIMEOUT, "timed out");
-        park_timeout(Duration::from_millis(1));
+        pause(Duration::from_millis(1));
     }
 }
 

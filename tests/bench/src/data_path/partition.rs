@@ -12,6 +12,7 @@ use super::limits::{PARTITION_DURATION, PARTITION_TIMEOUT_MS, WAIT_TIMEOUT};
 use super::table::Figures;
 use super::testbed::{HOSTS, OTHER_HOST, Port, SERVER_PORT, TASKS_HOST, Testbed};
 use super::traffic::{Traffic, Workload};
+use crate::measurement::pause;
 
 const SERVICE: &str = "everywhere";
 const PUBLISHED: u16 = 8220;
@@ -49,11 +50,11 @@ fn round(testbed: &Testbed, vip: &str, rate: u32) -> f64 {
     };
     let cpu_before = CpuUsage::now();
     let mut traffic = Traffic::start(testbed, workload);
-    std::thread::park_timeout(Duration::from_secs(1));
+    pause(Duration::from_secs(1));
     let started = now();
     testbed.swarm.hosts[TASKS_HOST].partition();
     let event = Event { started, finished: now() };
-    std::thread::park_timeout(PARTITION_DURATION);
+    pause(PARTITION_DURATION);
     interrupt::check();
     traffic.assert_running();
     let outcome = traffic.finish();

@@ -14,6 +14,7 @@ use super::compare::median;
 use super::limits::{CHANGE_PAUSE, WAIT_TIMEOUT};
 use super::table::{Figure, Figures};
 use super::testbed::{NETWORK, Port, SERVER_PORT, TASKS_HOST, Testbed};
+use crate::measurement::pause;
 
 /// The first port on which the services are published.
 const PUBLISHED: u16 = 8300;
@@ -30,9 +31,9 @@ pub(super) fn measure(testbed: &Testbed, length: RunLength, figures: &mut Figure
     }
     let (mut config_writes, mut removals) = (Vec::new(), Vec::new());
     for name in &names {
-        std::thread::park_timeout(CHANGE_PAUSE);
+        pause(CHANGE_PAUSE);
         config_writes.push(leader.request("POST", "/configs/create", &format!(r#"{{"Name":"{name}","Data":"eA=="}}"#)));
-        std::thread::park_timeout(CHANGE_PAUSE);
+        pause(CHANGE_PAUSE);
         removals.push(leader.request("DELETE", &format!("/services/{name}"), ""));
     }
     for name in &names {

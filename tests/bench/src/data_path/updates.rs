@@ -10,6 +10,7 @@ use super::limits::{REQUEST_TIMEOUT_MS, UPDATE_MAX, UPDATE_PAUSE, UPDATES_MAX};
 use super::table::Figures;
 use super::testbed::{OTHER_HOST, Port, SERVER_PORT, Testbed};
 use super::traffic::{Traffic, Workload};
+use crate::measurement::pause;
 
 /// How the service is updated.
 struct UpdateCase {
@@ -53,7 +54,7 @@ fn run_updates(testbed: &Testbed, case: &UpdateCase, (updates, rate): (usize, u3
     };
     let cpu_before = CpuUsage::now();
     let mut traffic = Traffic::start(testbed, workload);
-    std::thread::park_timeout(UPDATE_PAUSE);
+    pause(UPDATE_PAUSE);
     let mut events = Vec::with_capacity(updates);
     let started = now();
     for number in 1..=updates {
@@ -68,7 +69,7 @@ fn run_updates(testbed: &Testbed, case: &UpdateCase, (updates, rate): (usize, u3
         interrupt::check();
         traffic.assert_running();
         events.push(update(testbed, case.service, number));
-        std::thread::park_timeout(UPDATE_PAUSE);
+        pause(UPDATE_PAUSE);
     }
     let outcome = traffic.finish();
     outcome.check(rate);

@@ -1,6 +1,5 @@
 //! The proxy's CPU time, speed and memory, beside its peers.
 
-use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{Follower, Swarm, wait_until_eq};
@@ -8,7 +7,7 @@ use shoal_cluster_tests::{Follower, Swarm, wait_until_eq};
 use super::peers::{self, NAMES, Proxy};
 use super::site::{self, command, number_before, shell, wrk_failures};
 use crate::footprint::{cpu_seconds, mib, proportional_kib};
-use crate::measurement::WAIT_TIMEOUT;
+use crate::measurement::{WAIT_TIMEOUT, pause};
 
 pub(super) fn measure() {
     crate::interrupt::watch();
@@ -57,7 +56,7 @@ pub(super) fn measure() {
     compare("Memory with 10,000 idle connections, MiB", 1, &|proxy| idle_connections(&swarm, proxy));
     let seconds = add_routes(&swarm);
     // The allocator returns the memory of the closed connections.
-    park_timeout(Duration::from_secs(35));
+    pause(Duration::from_secs(35));
     println!("\n10,000 routes: {:.1} MiB; {seconds:.0} s until each has a certificate\n", memory(&proxies[0]));
 }
 
@@ -79,7 +78,7 @@ fn idle_connections(swarm: &Swarm, proxy: &Proxy) -> f64 {
     let line = format!("exec h2load --h1 -c10000 -n20000 --rps 0.01 -r40 --rate-period 50ms https://localhost:{port}");
     let mut clients = Follower::start(&mut command(swarm, 0, &line));
     clients.wait_line(&["100% of clients"], WAIT_TIMEOUT);
-    park_timeout(Duration::from_secs(3));
+    pause(Duration::from_secs(3));
     assert_eq!(shell(swarm, 0, &format!("ss -Htn state established sport = :{port} | wc -l")), "10000");
     memory(proxy)
 }
@@ -91,7 +90,7 @@ fn add_routes(swarm: &Swarm) -> f64 {
         swarm.cli_ok(&format!("service create -d --replicas 0 --no-resolve-image --label shoal.route={routes} unused"));
     }
     wait_until_eq("valid certificates", WAIT_TIMEOUT, &10_000, || {
-        park_timeout(Duration::from_secs(2));
+        pause(Duration::from_secs(2));
         swarm.cli_ok("route ls --format {{.Source}}:{{.Certificate}}").matches("swarm:valid").count()
     });
     start.elapsed().as_secs_f64()

@@ -1,12 +1,11 @@
 //! Counts the requests that fail through updates, a restart and an upgrade, and times the loss of a host.
 
-use std::thread::park_timeout;
 use std::time::{Duration, SystemTime};
 
 use shoal_cluster_tests::{Follower, Swarm, wait_until_eq};
 
 use super::site::{self, command, number_before, shell, write, wrk_failures};
-use crate::measurement::WAIT_TIMEOUT;
+use crate::measurement::{WAIT_TIMEOUT, pause};
 
 /// The host whose proxy gets the load.
 const HOST: usize = 1;
@@ -31,10 +30,10 @@ pub(super) fn measure() {
     println!("20 updates, a daemon restart and a proxy upgrade: {}", finish(load));
 
     let load = start_load(&swarm, "GET");
-    park_timeout(Duration::from_secs(2));
+    pause(Duration::from_secs(2));
     let cut = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
     swarm.hosts[2].partition();
-    park_timeout(Duration::from_secs(4));
+    pause(Duration::from_secs(4));
     let outcome = finish(load);
     // A request that went to the lost host took at least the second that a connection may take.
     let log = swarm.cli_ok("route logs --format {{.Time}},{{.Milliseconds}}");

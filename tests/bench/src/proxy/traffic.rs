@@ -2,7 +2,6 @@
 //! proxy on a new connection.
 
 use std::ops::Range;
-use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{
@@ -12,7 +11,7 @@ use shoal_cluster_tests::{
 
 use crate::footprint::{mib, resident_kib, settle};
 use crate::interrupt;
-use crate::measurement::WAIT_TIMEOUT;
+use crate::measurement::{WAIT_TIMEOUT, pause};
 
 const WAKES: usize = 100;
 
@@ -124,7 +123,7 @@ pub(super) fn autoscale() {
         testbed.create_web("--label shoal.autoscale=1-20 --label shoal.autoscale.requests=5 -e DELAY_MS=200");
         let mut clients = testbed.start_clients(4);
         // The load rises at a different point of the sampling period in each round.
-        park_timeout(Duration::from_millis(5000 + round * 200));
+        pause(Duration::from_millis(5000 + round * 200));
         assert_eq!(testbed.containers("all=0"), 1);
         let started = Instant::now();
         clients.extend(testbed.start_clients(36));
@@ -148,7 +147,7 @@ pub(super) fn sleeping() {
     let testbed = Testbed::new(1);
     let memory = || {
         // The allocator returns freed memory after a delay.
-        park_timeout(Duration::from_secs(15));
+        pause(Duration::from_secs(15));
         [0, 1].map(|index| daemon_and_proxy_mib(&testbed.swarm.hosts[index]))
     };
     testbed.create_sleeping(0..1, "http://");
@@ -206,7 +205,7 @@ fn time_wakes(testbed: &Testbed) {
 
 /// Times `work` after a pause, in which the daemons finish the previous step.
 fn time(work: impl FnOnce()) -> Duration {
-    park_timeout(Duration::from_millis(150));
+    pause(Duration::from_millis(150));
     let started = Instant::now();
     work();
     started.elapsed()
