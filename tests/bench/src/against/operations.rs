@@ -37,8 +37,12 @@ pub(super) const OPERATIONS: &[Operation] = &[
         prepare: |testbed| testbed.pull(testbed.registry.push_idle("idle", "1")),
         run: scale,
     },
-    Operation { name: "idle", figures: &["RSS of a restarted manager, MiB"], prepare: |_| {}, run: restart },
-    Operation { name: "memory", figures: &["the same with 100 tasks, MiB"], prepare: start_tasks, run: restart },
+    Operation {
+        name: "memory",
+        figures: &["RSS of a manager with 100 tasks, MiB"],
+        prepare: start_tasks,
+        run: restart,
+    },
     Operation {
         name: "build",
         figures: &["3 steps, ms", "cached with 500 files, ms"],
@@ -51,12 +55,10 @@ pub(super) const OPERATIONS: &[Operation] = &[
     },
     Operation {
         name: "transfers",
-        figures: &["push an image of 4 MB, ms", "save it, ms", "pull it, ms"],
+        figures: &["push an image of 2 MB, ms", "save it, ms", "pull it, ms"],
         prepare: |testbed| {
             let context = testbed.write_context("image", "FROM scratch\nCOPY . /app", 20);
-            for name in ["a", "b"] {
-                fs::copy("/bin/busybox", context.join(name)).expect("failed to copy busybox");
-            }
+            fs::copy("/bin/busybox", context.join("busybox")).expect("failed to copy busybox");
         },
         run: transfer,
     },
