@@ -22,7 +22,7 @@
 #   encryption                     an encrypted network beside a clear one
 #   data-path                      or parts of it: throughput connections in-a-row resolver updates cut barrier
 # Or: tests/bench/run.sh --against COMMIT [NAME...]
-#   runs the short benchmarks on that commit and on the working tree, and fails if a figure is over 10% worse
+#   takes turns between that commit and the working tree, and fails unless each figure is shown to be at most 10% worse
 # Without daemons, each alone:
 #   decisions [--short] [PART...]  a manager's decisions; parts: scheduler pass snapshot
 #   managers                       three managers and a thousand workers

@@ -18,7 +18,7 @@ npm --prefix ctl/ui ci --ignore-scripts --no-audit --no-fund --loglevel error
 npm --prefix ctl/ui run --silent lint
 npm --prefix ctl/ui run --silent typecheck
 # Add new shell and C files here; the older ones predate these checks.
-shellcheck deploy/sandbox.sh tests/{release,release-files,run,upgrade}.sh \
+shellcheck deploy/sandbox.sh tests/{release,release-files,run,soak,upgrade}.sh \
     tests/scripts/{build-commit,build-settings,clippy,install-packages,install-tools,lint,quick-filter}.sh \
     deploy/{cross,package}.sh deploy/package/{install.sh,install-shoal.sh,debian/{postinst,prerm,postrm}} tests/packaged-host/*.sh \
     tests/scripts/v2-host/{engine,metrics,oci}.sh tests/conformance/*.sh tests/conformance/scenarios/*.sh \
