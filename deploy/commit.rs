@@ -1,4 +1,4 @@
-//! The build script of `shoald`, and a part of that of `shoal`. It passes the commit to the compiler as `SHOAL_COMMIT`.
+//! A part of the build scripts of `shoald` and `shoal`. It passes the commit to the compiler as `SHOAL_COMMIT`.
 //!
 //! The commit is empty outside a Git checkout, unless the build's environment sets `SHOAL_COMMIT`.
 

@@ -6,6 +6,9 @@ use std::process::ExitCode;
 use shoald::settings::{self, Settings};
 use shoald::{admit, cleanup, daemon, doctor, helper_main, logging, simulation, volume_copy};
 
+// Makes Cargo link the program again when its linker script changes.
+const _: &str = include_str!("../../deploy/link-order/shoald.ld");
+
 fn main() -> ExitCode {
     if let Some(outcome) = helper_main::run_if_helper() {
         return exit_code(outcome);

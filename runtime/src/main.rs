@@ -6,6 +6,9 @@ use std::process::ExitCode;
 use shoal_runtime::client::Takeover;
 use shoal_runtime::keeper::{KeepError, KeepOptions, TakeoverOptions, keep, take_over};
 
+// Makes Cargo link the program again when its linker script changes.
+const _: &str = include_str!("../../deploy/link-order/shoal-runtime.ld");
+
 fn main() -> ExitCode {
     abort_on_panic();
     let mut arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
