@@ -30,6 +30,10 @@ pub(crate) struct AgentProcess {
     pub(crate) admitted_fetches: SortedSet<PullId>,
     /// The last timer that the core requested, by the host's clock.
     pub(crate) timer: Option<Timestamp>,
+    /// When each renewal that has not been granted was requested, by the host's clock.
+    pub(crate) lease_requests: SortedMap<u64, Timestamp>,
+    /// The latest of those times among the granted renewals.
+    pub(crate) lease_start: Timestamp,
     pub(crate) leader_search: LeaderSearch,
     pub(crate) session: Option<LiveSession>,
     /// The host is shutting down, and powers off once the tasks have stopped.
@@ -79,6 +83,8 @@ impl AgentProcess {
             grants: SortedSet::new(),
             admitted_fetches: SortedSet::new(),
             timer: None,
+            lease_requests: SortedMap::new(),
+            lease_start: Timestamp::default(),
             leader_search: LeaderSearch {
                 attempt: 0,
                 hint: None,

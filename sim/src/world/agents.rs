@@ -102,7 +102,7 @@ impl<S: Scenario> World<S> {
                 Action::ReportVerification(verification) => self.send_to_leader(host, Up::Verified(verification)),
                 Action::ReportAttachments(attachments) => self.send_to_leader(host, Up::Attachments(attachments)),
                 Action::Applied { revision } => self.report_applied(host, Some(revision)),
-                Action::RenewLease { number } => self.send_to_leader(host, Up::Renew(number)),
+                Action::RenewLease { number } => self.request_lease(host, number),
                 Action::ReportImages(report) => self.send_to_leader(host, Up::Images(report)),
                 Action::GrantImages(grants) => self.grant_images(host, grants),
                 Action::ReportMoves(reports) => self.report_moves(host, reports),
@@ -128,6 +128,13 @@ impl<S: Scenario> World<S> {
                 action => self.begin_operation(host, action),
             }
         }
+    }
+
+    fn request_lease(&mut self, host: HostId, number: u64) {
+        let now = self.hosts[host.0].clock(self.queue.now());
+        let Some(agent) = &mut self.hosts[host.0].agent else { return };
+        agent.lease_requests.insert(number, now);
+        self.send_to_leader(host, Up::Renew(number));
     }
 
     pub(crate) fn on_agent_timer(&mut self, host: HostId, at: Timestamp) {
@@ -234,7 +241,10 @@ impl<S: Scenario> World<S> {
             Down::Welcome => self.scenario.violate("a stream gets only one welcome frame", format!("{host:?}")),
             Down::Assign(diff) => self.feed_agent(host, Input::Assignments(*diff)),
             Down::SwarmInfo(swarm_info) => self.on_swarm_info(host, swarm_info),
-            Down::Renewed(number) => self.feed_agent(host, Input::LeaseRenewed { number }),
+            Down::Renewed(number) => {
+                agent.lease_start = agent.lease_start.max(agent.lease_requests.remove(&number).unwrap_or_default());
+                self.feed_agent(host, Input::LeaseRenewed { number });
+            }
             Down::ImagePlan(plan) => self.feed_agent(host, Input::ImagePlan(plan)),
             Down::HeartbeatReply => {
                 if let Some(sequence) = live.heartbeats.pop_front().flatten() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
-use shoal_proto::model::{Listening, TaskId, Timestamp};
+use shoal_proto::model::{LEASE, Listening, TaskId, Timestamp};
 use shoal_worker_core::{Action, DataJobInput, Input, NetworkNamespace, Operation};
 
 use super::World;
@@ -160,6 +160,9 @@ impl<S: Scenario> World<S> {
     /// Extends the host's lease after the worker has received a renewal.
     pub(crate) fn hold_lease(&mut self, host: HostId, until: Timestamp) {
         let host_state = &mut self.hosts[host.0];
+        if host_state.agent.as_ref().is_some_and(|agent| until > agent.lease_start + LEASE) {
+            self.scenario.violate("a lease counts from the request that was granted", format!("{host:?}: {until:?}"));
+        }
         host_state.kernel.lease = host_state.world_time(until);
         self.queue.schedule_at(host_state.kernel.lease, Event::LeaseEnd { host });
     }
