@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, ControlError, ControlReply, ControlRequest, Id, Release, ReleasePolicy, ReleaseTarget, RevisionId,
-    RevisionState, Rollback, STACK_LABEL, ServiceMode, ServiceSpec, StackSpecs, Version, WhatIf,
+    Availability, CanaryCounts, CanaryStage, ControlError, ControlReply, ControlRequest, Id, LoadReport, Release,
+    ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rollback, STACK_LABEL, ServiceMode, ServiceSpec,
+    StackSpecs, TaskState, Version, WhatIf,
 };
 
 use super::releases::port;
 use super::site::{FLAKY, Site, assert_has, routed, set_labels, set_version};
 use super::swarm::{Fault, HOSTS, MANAGERS, Swarm, mount};
 use crate::network::HostId;
+use crate::stream::Up;
 
 fn with_canary(seed: u64, replicas: u64, share: &str, version: &str) -> Site {
     let mut spec = routed(replicas, &format!("canary={share}"));
@@ -146,6 +148,55 @@ fn further_updates_keep_the_stable_version() {
     assert_eq!(site.served.len(), 1);
     site.swarm.update(|spec| set_labels(spec, "canary="));
     site.expect("5 5");
+}
+
+#[test]
+fn a_late_report_about_a_replaced_canary_does_not_count_against_the_next() {
+    let mut site = with_canary(11, 2, "10%", "2");
+    site.expect("1 1 + 2");
+    let replaced = site.service();
+    site.swarm.update(|spec| set_version(spec, "3"));
+    site.expect("1 1 + 3");
+    let mut counts = CanaryCounts::default();
+    counts.stable.requests = 100;
+    counts.canary.requests = 20;
+    counts.canary.errors = 20;
+    let canaries = vec![(replaced.id, replaced.canary.as_ref().unwrap().id, counts)];
+    let session = site.swarm.world.session_of(HostId(0)).unwrap();
+    site.swarm.world.send_up(session, Up::Load(LoadReport { canaries, ..LoadReport::default() }));
+    site.expect("1 1 + 3");
+}
+
+#[test]
+fn a_failed_canary_in_the_lowest_slot_gets_no_ordinary_traffic() {
+    // The promotion empties the first slot, which scaling down would keep.
+    let mut site = with_canary(14, 1, "20%", "2");
+    site.expect("1 + 2");
+    promote(&mut site, None).unwrap();
+    site.expect("2");
+    site.swarm.update(|spec| set_version(spec, FLAKY));
+    assert!(site.service().is_canary_slot(1));
+    site.requests = 20;
+    site.expect("2");
+    assert!(!site.served.contains(FLAKY));
+}
+
+#[test]
+fn a_canary_is_ready_only_when_all_its_tasks_run() {
+    let mut site = with_canary(12, 6, "50%", "2");
+    site.swarm.run_until("the canary is ready", |tables| {
+        tables.services().any(|it| it.canary.as_ref().is_some_and(|canary| canary.stage == CanaryStage::Ready))
+    });
+    let running = site.swarm.tables().unwrap().tasks().filter(|task| task.status.state == TaskState::Running);
+    assert_eq!(running.filter(|task| task.spec.container.args == ["2"]).count(), 3);
+}
+
+#[test]
+fn heavy_traffic_does_not_promote_a_canary_within_half_a_minute() {
+    let mut site = with_canary(13, 2, "50%", "2");
+    site.requests = 100;
+    site.expect("1 1 + 2");
+    site.expect("2 2");
 }
 
 #[test]

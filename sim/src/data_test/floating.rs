@@ -2,6 +2,8 @@
 
 mod lan;
 
+use std::time::Duration;
+
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -9,7 +11,7 @@ use shoal_proto::model::{
 };
 
 use super::swarm::{Fault, HOSTS, MANAGERS, seeds};
-use crate::network::HostId;
+use crate::network::{Cut, HostId, HostSet};
 use crate::rng::SimRng;
 pub(super) use lan::Events;
 use lan::Lan;
@@ -61,6 +63,35 @@ fn a_lost_holder_is_replaced_and_does_not_get_the_address_back() {
             assert_eq!(lan.settle(), [successor]);
         }
     }
+}
+
+#[test]
+fn a_holder_that_is_cut_off_from_the_managers_yields_to_its_successor() {
+    for seed in 0..4 {
+        let mut lan = Lan::new(seed);
+        let holder = HostId(MANAGERS);
+        pin(&mut lan, holder);
+        lan.must_serve = true;
+        lan.swarm.world.network.cut(Cut { from: HostSet::first(MANAGERS), to: HostSet::default().with(holder) });
+        lan.run_until(5, |lan| lan.server() != Some(holder));
+        let successor = lan.server();
+        let end = lan.now() + Duration::from_secs(10);
+        lan.run_until(11, |lan| lan.server() != successor || lan.now() >= end);
+        assert_eq!(lan.server(), successor, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_holder_without_a_session_drops_an_address_that_another_host_announces() {
+    let mut lan = Lan::new(0);
+    let holder = HostId(MANAGERS);
+    pin(&mut lan, holder);
+    lan.fail(holder, Fault::Partition);
+    lan.run_for(10);
+    // It returns to the LAN, but still reaches no manager.
+    lan.swarm.world.network.clear_faults();
+    lan.swarm.world.network.cut(Cut { from: HostSet::first(MANAGERS), to: HostSet::default().with(holder) });
+    assert_ne!(lan.settle(), [holder]);
 }
 
 #[test]

@@ -214,6 +214,18 @@ fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
 }
 
 #[test]
+fn the_standby_waits_for_a_reboot_of_its_node_but_not_for_ever() {
+    let mut spec = labelled(MANUAL);
+    spec.task.placement.constraints.clear();
+    let mut swarm = start(14, spec, "");
+    let lost = standbys(&swarm)[0];
+    swarm.begin_fault(lost, Fault::Reboot);
+    swarm.run_for(seconds(90));
+    assert_eq!(standbys(&swarm), [lost]);
+    swarm.run_while("another node has a copy", |swarm| standbys(swarm) == [lost]);
+}
+
+#[test]
 fn survive_counts_on_an_automatic_failover_only() {
     for (labels, survives) in [(AUTOMATIC, true), (MANUAL, false)] {
         let mut swarm = start(8, labelled(labels), "");

@@ -372,6 +372,16 @@ fn a_release_that_breaks_an_unchanged_service_is_reverted() {
 }
 
 #[test]
+fn a_failure_at_the_end_of_the_monitor_period_reverts_the_release() {
+    let mut it = Releases::new(11, stack(1));
+    it.policy.monitor = Duration::from_secs(30);
+    it.deploy(stack(2));
+    it.wait_monitoring();
+    it.swarm.run_for(Duration::from_secs(28));
+    assert_eq!(it.finish_failing("s_worker 2"), RevisionState::Reverted);
+}
+
+#[test]
 fn a_dependency_that_is_down_delays_no_restart() {
     let mut it = Releases::new(8, stack(1));
     it.swarm.request(ControlRequest::RemoveService { reference: "s_db".to_owned() }).unwrap();

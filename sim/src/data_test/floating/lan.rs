@@ -1,7 +1,8 @@
 //! A swarm on a LAN with a client. It keeps the hosts' floating addresses, and delivers their announcements.
 //!
-//! After every event it checks that a host takes only an address that the log has given it, and that a manager runs one
-//! command at a time. [`Lan::settle`] checks that exactly the recorded holder has each address, and gets the traffic.
+//! After every event it checks that a host takes only an address that the log has given it, that it announces one only while
+//! it has a session, and that a manager runs one command at a time. [`Lan::settle`] checks that exactly the recorded holder has
+//! each address, and gets the traffic.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -212,6 +213,8 @@ impl Lan {
         self.swarm.step();
         self.apply_actions();
         for host in (0..HOSTS).map(HostId) {
+            let is_silent = self.interfaces[host.0].announced.is_empty();
+            assert!(is_silent || self.swarm.world.session_of(host).is_some(), "{host:?} announces without a session");
             if self.now() >= self.interfaces[host.0].announces_at {
                 self.announce(host);
             }
