@@ -168,17 +168,18 @@ fn a_late_report_about_a_replaced_canary_does_not_count_against_the_next() {
 }
 
 #[test]
-fn a_failed_canary_in_the_lowest_slot_gets_no_ordinary_traffic() {
+fn a_failed_canary_in_the_lowest_slot_does_not_displace_the_stable_task() {
     // The promotion empties the first slot, which scaling down would keep.
     let mut site = with_canary(14, 1, "20%", "2");
     site.expect("1 + 2");
     promote(&mut site, None).unwrap();
     site.expect("2");
+    let stable = site.record(0).unwrap().backends.clone();
     site.swarm.update(|spec| set_version(spec, FLAKY));
     assert!(site.service().is_canary_slot(1));
     site.requests = 20;
     site.expect("2");
-    assert!(!site.served.contains(FLAKY));
+    assert_eq!(site.record(0).unwrap().backends, stable);
 }
 
 #[test]
