@@ -2,6 +2,7 @@
 # Runs three hosts for an hour under releases, requests, backups and restarts, and fails unless their use of memory,
 # descriptors, threads, mounts and disk levels off. As root.
 # Usage: tests/soak.sh [PROGRAMS]. PROGRAMS is a directory with optimized programs; without it, they are built.
+# SHOAL_SOAK_MINUTES sets another length. In less than an hour, the warm-up is too short for the test to pass.
 set -euo pipefail
 [ $# -le 1 ] || { echo "usage: tests/soak.sh [PROGRAMS]" >&2; exit 2; }
 programs=${1:+$(realpath "$1")}
