@@ -1,7 +1,7 @@
 //! Indexes tasks by service and slot, by node and by scheduling state, and tracks the resources that they use.
 //!
-//! The indexes are derived only from the tasks. [`TaskIndex::update`] sees every version of every task and applies the
-//! difference between two versions.
+//! The indexes are derived from the tasks, and one also from which nodes exist. [`TaskIndex::update`] sees every version
+//! of every task and applies the difference between two versions.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub(super) struct TaskIndex {
     /// The non-terminal at-most-one tasks, by service name.
     pub(super) leased: CowMap<(String, TaskId), Arc<Task>>,
     pub(super) loads: CowMap<NodeId, NodeLoad>,
+    /// The nodes that exist, by their number of active tasks.
+    pub(super) by_load: CowMap<(u64, NodeId), ()>,
     /// The number of active tasks of each service on each node.
     pub(super) active: CowMap<(ServiceId, NodeId), u64>,
     /// The tasks that hold an address on each network.
@@ -65,6 +67,7 @@ impl TaskIndex {
         for (task, node) in tasks.iter().filter(|task| occupies(task)).filter_map(|task| Some((task, task.node?))) {
             self.loads.entry(node).add(task);
         }
+        self.by_load = self.by_load.keys().map(|(_, node)| (self.load_key(*node), ())).collect();
         let active = tasks.iter().filter(|task| is_active(task)).filter_map(|task| Some((task.service, task.node?)));
         let mut active: Vec<(ServiceId, NodeId)> = active.collect();
         active.sort_unstable();
@@ -111,16 +114,35 @@ impl TaskIndex {
             self.unload(node, task);
         }
         if let Some((task, node)) = is.and_then(|task| Some((task, task.node?))) {
-            self.loads.entry(node).add(task);
+            let load = self.loads.entry(node);
+            let before = load.active;
+            load.add(task);
+            reorder(&mut self.by_load, node, before, load.active);
             if is_active(task) {
                 *self.active.entry((task.service, node)) += 1;
             }
         }
     }
 
+    /// Adds a node to the order by load, or removes it.
+    pub(super) fn set_node(&mut self, node: NodeId, exists: bool) {
+        let key = self.load_key(node);
+        if exists {
+            self.by_load.insert(key, ());
+        } else {
+            self.by_load.remove(&key);
+        }
+    }
+
+    fn load_key(&self, node: NodeId) -> (u64, NodeId) {
+        (self.loads.get(&node).map_or(0, |load| load.active), node)
+    }
+
     fn unload(&mut self, node: NodeId, task: &Task) {
         if let Some(load) = self.loads.get_mut(&node) {
+            let before = load.active;
             load.subtract(task);
+            reorder(&mut self.by_load, node, before, load.active);
             if load.is_empty() {
                 self.loads.remove(&node);
             }
@@ -173,6 +195,13 @@ impl TaskIndex {
                 self.specs.remove(&key);
             }
         }
+    }
+}
+
+/// Moves a node whose number of active tasks has changed. A removed node may still have tasks, and stays out.
+fn reorder(by_load: &mut CowMap<(u64, NodeId), ()>, node: NodeId, before: u64, after: u64) {
+    if before != after && by_load.remove(&(before, node)).is_some() {
+        by_load.insert((after, node), ());
     }
 }
 
@@ -261,6 +290,8 @@ impl Addresses {
 
 #[cfg(test)]
 mod tests {
+    use shoal_proto::model::Id as _;
+
     use super::super::task_snapshot::sample_task;
     use super::*;
 
@@ -268,8 +299,29 @@ mod tests {
     fn bulk_fill_matches_incremental_updates() {
         let tasks: Vec<Arc<Task>> = (0..1000).map(|number| Arc::new(sample_task(number))).collect();
         let (mut filled, mut updated) = (TaskIndex::default(), TaskIndex::default());
+        for node in (0..4).map(NodeId::from_random) {
+            filled.set_node(node, true);
+            updated.set_node(node, true);
+        }
         filled.fill(&tasks);
         tasks.iter().for_each(|task| updated.update([None, Some(task)]));
         assert_eq!(filled, updated);
+    }
+
+    #[test]
+    fn order_by_load_follows_tasks_and_nodes() {
+        let tasks: Vec<Arc<Task>> = (0..1000).map(|number| Arc::new(sample_task(number))).collect();
+        let mut index = TaskIndex::default();
+        (0..3).for_each(|node| index.set_node(NodeId::from_random(node), true));
+        tasks.iter().for_each(|task| index.update([None, Some(task)]));
+        // Node 0 leaves and node 3 arrives while both have tasks. Node 4 has tasks and never exists.
+        index.set_node(NodeId::from_random(0), false);
+        index.set_node(NodeId::from_random(3), true);
+        let (removed, kept) = tasks.split_at(400);
+        removed.iter().for_each(|task| index.update([Some(task), None]));
+        let count = |node| kept.iter().filter(|task| task.node == Some(node) && is_active(task)).count() as u64;
+        let mut expected: Vec<_> = (1..4).map(NodeId::from_random).map(|node| (count(node), node)).collect();
+        expected.sort_unstable();
+        assert_eq!(Vec::from_iter(index.by_load.keys().copied()), expected);
     }
 }

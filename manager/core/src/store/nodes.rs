@@ -1,4 +1,4 @@
-//! Nodes by ID, with indexes of the managers and of the nodes that need addresses.
+//! Nodes by ID, with indexes of the managers, and of the nodes that need addresses or have rebooted.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Availability, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Role, Timestamp,
 };
+use shoal_syntax::label::REBOOT_FROM;
 
 use super::cow_map::CowMap;
 
@@ -19,6 +20,8 @@ pub(super) struct Nodes {
     pub(super) unaddressed: SortedSet<NodeId>,
     /// The nodes with standalone attachments that have no address.
     pub(super) with_pending_attachments: SortedSet<NodeId>,
+    /// The nodes with the label [`REBOOT_FROM`].
+    pub(super) rebooted: SortedSet<NodeId>,
 }
 
 impl Nodes {
@@ -38,6 +41,7 @@ impl Nodes {
         let lacks_address =
             |node: &Arc<Node>| node.attachments.values().any(|attachment| attachment.address().is_none());
         mark(&mut self.with_pending_attachments, id, node.as_ref().is_some_and(lacks_address));
+        mark(&mut self.rebooted, id, node.as_ref().is_some_and(|node| node.spec.labels.contains_key(REBOOT_FROM)));
         mark(&mut self.unaddressed, id, node.is_some_and(|node| node.ingress_address.is_none()));
         before
     }

@@ -89,6 +89,22 @@ impl Tables {
         })
     }
 
+    /// Returns a node with its resource usage, as [`Tables::loaded_nodes`] does.
+    pub(crate) fn loaded_node(&self, id: NodeId) -> Option<(&Arc<Node>, Option<&NodeLoad>)> {
+        Some((self.node(id)?, self.task_index.loads.get(&id)))
+    }
+
+    /// Returns the node that follows `last` in the order of their numbers of active tasks, and then of their IDs.
+    pub(crate) fn node_by_load_after(&self, last: Option<(u64, NodeId)>) -> Option<(u64, NodeId)> {
+        let from = self.task_index.by_load.iter_from(last.unwrap_or((0, NodeId::from_random(0))));
+        from.map(|(key, ())| *key).find(|key| Some(*key) != last)
+    }
+
+    /// Returns whether `node reboot` has marked a node for tasks to return to.
+    pub(crate) fn has_rebooted_nodes(&self) -> bool {
+        !self.nodes.rebooted.is_empty()
+    }
+
     /// Returns the next node ID after `last`.
     #[must_use]
     pub fn node_after(&self, last: Option<NodeId>) -> Option<NodeId> {
@@ -402,6 +418,7 @@ impl Tables {
         let ingress = self.ingress().map(|network| network.id);
         self.record_write_time(node.as_ref().map(|node| node.meta));
         let before = self.nodes.set(id, node.clone());
+        self.task_index.set_node(id, node.is_some());
         let addresses = &mut self.task_index.addresses;
         if let (Some(network), Some(old)) = (ingress, before.as_ref().and_then(|node| node.ingress_address)) {
             addresses.release(network, old.address);

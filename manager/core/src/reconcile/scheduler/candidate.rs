@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use shoal_collections::{Entry, SortedMap};
 use shoal_proto::model::{Node, NodeId, ServiceId, Task};
 
 use crate::limits::FAILURES_MAX;
@@ -77,5 +78,43 @@ impl<'a> Candidate<'a> {
         load.active += 1;
         load.bridged += u64::from(is_bridged(task));
         load.add_host_ports(task);
+    }
+}
+
+/// The nodes that a pass has looked at. Each keeps its index until the pass ends.
+#[derive(Debug)]
+pub(super) struct Candidates<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) nodes: Vec<Candidate<'a>>,
+    indexes: SortedMap<NodeId, usize>,
+    has_all: bool,
+}
+
+impl<'a> Candidates<'a> {
+    pub(super) fn new(tables: &'a Tables) -> Self {
+        Self { tables, nodes: Vec::new(), indexes: SortedMap::new(), has_all: false }
+    }
+
+    /// Returns a node's index, or `None` if there is no such node.
+    pub(super) fn index_of(&mut self, id: NodeId) -> Option<usize> {
+        match self.indexes.entry(id) {
+            Entry::Occupied(known) => Some(*known.into_mut()),
+            Entry::Vacant(unknown) => {
+                let (node, load) = self.tables.loaded_node(id)?;
+                self.nodes.push(Candidate::new(self.tables, node, load));
+                Some(*unknown.insert(self.nodes.len() - 1))
+            }
+        }
+    }
+
+    /// Returns all nodes of the swarm, in no particular order.
+    pub(super) fn all(&mut self) -> &mut [Candidate<'a>] {
+        if !self.has_all {
+            self.has_all = true;
+            for node in self.tables.nodes() {
+                self.index_of(node.id);
+            }
+        }
+        &mut self.nodes
     }
 }

@@ -44,7 +44,7 @@ fn chosen_setting(tables: &Tables, service: &Service) -> Option<bool> {
 
 /// Returns whether `node reboot` is waiting for tasks to return to its nodes, with none of them in maintenance.
 pub(crate) fn is_refilling(tables: &Tables) -> bool {
-    tables.nodes().any(|node| has_rebooted(node)) && !tables.nodes().any(|node| is_in_maintenance(node))
+    tables.has_rebooted_nodes() && !tables.nodes().any(|node| is_in_maintenance(node))
 }
 
 fn has_rebooted(node: &Node) -> bool {
@@ -196,7 +196,7 @@ fn better_node(
         is_settled(node.node) && node.has_few_failures() && first_rejection(task, node).is_none()
     };
     let better = (0..nodes.len()).filter(|index| scores[from].is_worse_than(&scores[*index]));
-    better.filter(fits).min_by_key(|index| &scores[*index].weights)
+    better.filter(fits).min_by_key(|index| (&scores[*index].weights, nodes[*index].node.id))
 }
 
 /// The task counts around a node, from the outermost spread preference down to the node itself.
