@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::limits::CHUNK_ENTRIES;
 
@@ -14,6 +15,18 @@ use crate::limits::CHUNK_ENTRIES;
 pub(super) struct CowMap<K, V> {
     chunks: VecDeque<Chunk<K, V>>,
     len: usize,
+    recent: RecentChunk,
+}
+
+/// The index of the chunk in which the last search ended, and in which the next one usually does. It is checked before
+/// use, so it affects no result.
+#[derive(Debug, Default)]
+struct RecentChunk(AtomicUsize);
+
+impl Clone for RecentChunk {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
 }
 
 /// A non-empty run of consecutive entries.
@@ -29,7 +42,7 @@ type Position = (usize, usize);
 
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> Self {
-        Self { chunks: VecDeque::new(), len: 0 }
+        Self { chunks: VecDeque::new(), len: 0, recent: RecentChunk::default() }
     }
 }
 
@@ -123,7 +136,12 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     /// Returns the position of a key, or `Err` with the position where it belongs.
     fn find(&self, key: &K) -> Result<Position, Position> {
-        let chunk = self.chunks.partition_point(|chunk| chunk.from.cmp(key).is_le()).saturating_sub(1);
+        let mut chunk = self.recent.0.load(Ordering::Relaxed);
+        let has_begun = |chunk: &Chunk<K, V>| chunk.from.cmp(key).is_le();
+        if !self.chunks.get(chunk).is_some_and(has_begun) || self.chunks.get(chunk + 1).is_some_and(has_begun) {
+            chunk = self.chunks.partition_point(has_begun).saturating_sub(1);
+            self.recent.0.store(chunk, Ordering::Relaxed);
+        }
         let Some(found) = self.chunks.get(chunk) else { return Err((0, 0)) };
         // A jump search has no dependent memory loads, so it takes half the time of a binary search.
         const JUMP: usize = CHUNK_ENTRIES.isqrt();
@@ -180,7 +198,7 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for CowMap<K, V> {
             let from = entries.first()?.0.clone();
             Some(Chunk { from, entries: Arc::new(entries) })
         });
-        Self { chunks: chunks.collect(), len }
+        Self { chunks: chunks.collect(), len, recent: RecentChunk::default() }
     }
 }
 
