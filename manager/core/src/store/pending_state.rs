@@ -21,8 +21,11 @@ pub struct PendingState {
     /// The log index that the open command will get.
     index: u64,
     now: Timestamp,
-    /// The first change of each object in the open command, which holds its value before the command.
-    touched: SortedMap<ObjectKey, Change>,
+    /// The net change of each object in the open command, in the order of their first writes. It is `None` if the object
+    /// was created and then removed.
+    changes: Vec<Option<Change>>,
+    /// Each object's position in `changes`.
+    touched: SortedMap<ObjectKey, usize>,
     /// The changes since the last `take_changes`.
     new_changes: Vec<Change>,
     weight: usize,
@@ -54,6 +57,7 @@ impl PendingState {
             tables,
             index: next,
             now,
+            changes: Vec::new(),
             touched: SortedMap::new(),
             new_changes: Vec::new(),
             weight: 0,
@@ -159,34 +163,38 @@ impl PendingState {
     ///
     /// If a write requires a newer format version than the cluster uses, the command also raises the cluster's version.
     pub fn prepare(&mut self) -> Option<PreparedCommand> {
-        let touched = std::mem::take(&mut self.touched);
-        self.weight = 0;
-        let mut changes: Vec<Change> =
-            touched.values().filter_map(|first| first.difference().until(&self.tables)).collect();
+        let mut changes: Vec<Change> = self.changes.iter().flatten().cloned().collect();
         if changes.is_empty() {
-            self.authors.clear();
+            self.clear_command();
             return None;
         }
-        changes.sort_by_key(Change::rank);
+        // Tasks stay in the order in which they were written, which makes them neighbours in most indexes.
+        changes.sort_by_key(|change| (change.rank(), (!matches!(change, Change::Task(_))).then(|| change.key())));
         let writes: Vec<Write> = changes.iter().map(|change| change.difference().write(&self.tables)).collect();
         let required = writes.iter().map(required::for_write).max().unwrap_or_default();
         if self.tables.cluster().is_some_and(|cluster| cluster.format_version < required) {
-            self.touched = touched;
             self.change_cluster(|cluster| cluster.format_version = required);
             return self.prepare();
         }
         self.tables.index = self.index;
         self.index += 1;
         let authors = std::mem::take(&mut self.authors).into_iter().collect();
+        self.clear_command();
         Some(PreparedCommand { command: Command { at: self.now, writes, authors }, changes })
     }
 
     /// Discards the open command and restores the state from before it.
     pub fn revert(&mut self) {
-        for first in std::mem::take(&mut self.touched).into_values() {
-            first.difference().undo(&mut self.tables);
+        for change in self.touched.values().filter_map(|position| self.changes[*position].as_ref()) {
+            change.difference().undo(&mut self.tables);
         }
         self.new_changes.clear();
+        self.clear_command();
+    }
+
+    fn clear_command(&mut self) {
+        self.changes = Vec::new();
+        self.touched.clear();
         self.authors.clear();
         self.weight = 0;
     }
@@ -199,13 +207,53 @@ impl PendingState {
 
     fn record(&mut self, change: Change) {
         // A command contains each object once, however often it changes.
-        if let Entry::Vacant(untouched) = self.touched.entry(change.key()) {
-            self.weight += change.difference().weight();
-            untouched.insert(change.clone());
+        match self.touched.entry(change.key()) {
+            Entry::Vacant(untouched) => {
+                self.weight += change.difference().weight();
+                untouched.insert(self.changes.len());
+                self.changes.push(Some(change.clone()));
+            }
+            Entry::Occupied(position) => {
+                let net = &mut self.changes[*position.into_mut()];
+                *net = net.as_ref().unwrap_or(&change).difference().until(&self.tables);
+            }
         }
         if let Some(author) = &self.author {
             self.authors.insert(change.key(), author.name.clone());
         }
         self.new_changes.push(change);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::TaskState;
+
+    use super::super::task_snapshot::sample_task;
+    use super::*;
+
+    #[test]
+    fn command_has_each_tasks_net_change_in_the_order_of_writing() {
+        let [changed, restored, dropped, recreated] = [4, 3, 2, 1].map(sample_task);
+        let mut pending = PendingState::new(Tables::default(), 1, Timestamp(0));
+        pending.put(restored.clone());
+        let mut follower = Tables::default();
+        follower.apply(1, pending.prepare().unwrap().command);
+
+        pending.put(changed.clone());
+        pending.put(dropped.clone());
+        pending.put(recreated.clone());
+        for task in [&restored, &dropped, &recreated] {
+            pending.remove(task.key());
+        }
+        pending.put(restored.clone());
+        pending.put(recreated.clone());
+        pending.change(changed.id, |task| task.desired = TaskState::Remove);
+
+        let prepared = pending.prepare().unwrap();
+        let keys: Vec<ObjectKey> = prepared.changes.iter().map(Change::key).collect();
+        assert_eq!(keys, [changed.key(), recreated.key(), restored.key()]);
+        assert_eq!(follower.apply(2, prepared.command), prepared.changes);
+        assert!(follower.tasks().eq(pending.tables().tasks()));
     }
 }
