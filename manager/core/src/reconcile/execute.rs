@@ -2,8 +2,8 @@
 
 use shoal_proto::model::{
     Cluster, CronState, Departure, FAILOVER_AFTER, GenericResources, Home, Meta, Move, NextRootCa, Node, NodeId,
-    NodeState, RootCa, Service, ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp, UpdateReason,
-    UpdateStatus, Version, VolumeRecord,
+    NodeState, Resources, RootCa, Service, ServiceId, Task, TaskId, TaskReason, TaskState, TaskStatus, Timestamp,
+    UpdateReason, UpdateStatus, Version, VolumeRecord,
 };
 
 use super::{scale, scheduler};
@@ -12,7 +12,7 @@ use crate::plan::Step;
 use crate::plan::tasks::new_task;
 use crate::random::Random;
 use crate::rotation::note_returning_secrets;
-use crate::store::PendingState;
+use crate::store::{PendingState, Tables};
 use crate::volumes::protected::task_lease;
 use crate::volumes::{anonymous, changes};
 
@@ -172,30 +172,27 @@ fn put_move(pending: &mut PendingState, random: &mut Random, object: Move) {
 }
 
 /// Assigns a task, and records its volumes in the same log entry.
-fn assign(pending: &mut PendingState, random: &mut Random, task: TaskId, node: NodeId, message: &str) {
+fn assign(pending: &mut PendingState, random: &mut Random, id: TaskId, node: NodeId, message: &str) {
     let tables = pending.tables();
-    let records = tables.task(task).map(|task| changes::for_assignment(tables, task, node));
-    execute_all(pending, random, records.unwrap_or_default());
-    let (generic, now) = (generic_share(pending, task, node), pending.now());
-    for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), task, node) {
-        pending.change(volume, |volume| drop(volume.users.insert(task, volume_user)));
+    let Some(mut task) = tables.task(id).map(|task| Task::clone(task)) else { return };
+    let records = changes::for_assignment(tables, &task, node);
+    execute_all(pending, random, records);
+    for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), &task, node) {
+        pending.change(volume, |volume| drop(volume.users.insert(id, volume_user)));
     }
-    let lease = pending.tables().task(task).and_then(|task| task_lease(pending.tables(), task, node)).cloned();
-    pending.change(task, |task| {
-        task.service_labels.extend(lease.map(|delay| (FAILOVER_AFTER.to_owned(), delay)));
-        task.node = Some(node);
-        task.generic = generic;
-        task.status = TaskStatus::new(TaskState::Assigned, message, now);
-    });
+    if let Some(delay) = task_lease(pending.tables(), &task, node).cloned() {
+        task.service_labels.insert(FAILOVER_AFTER.to_owned(), delay);
+    }
+    task.generic = generic_share(pending.tables(), &task.spec.resources, node).unwrap_or_default();
+    task.node = Some(node);
+    task.status = TaskStatus::new(TaskState::Assigned, message, pending.now());
+    pending.put(task);
 }
 
 /// Returns the task's share of the node's generic resources. The scheduler has already checked that there is enough.
-fn generic_share(pending: &PendingState, task: TaskId, node: NodeId) -> GenericResources {
-    let tables = pending.tables();
-    let wanted = tables.task(task).map(|task| &task.spec.resources);
-    let wanted = wanted.filter(|wanted| wanted.generic_counts().next().is_some());
-    let share = wanted.and_then(|wanted| tables.load(node).pick_generic(tables.node(node)?, wanted));
-    share.unwrap_or_default()
+fn generic_share(tables: &Tables, wanted: &Resources, node: NodeId) -> Option<GenericResources> {
+    wanted.generic_counts().next()?;
+    tables.load(node).pick_generic(tables.node(node)?, wanted)
 }
 
 /// Stores a job's cron state. A run that is starting takes the version of this write as its iteration.

@@ -242,8 +242,11 @@ pub(crate) fn group_lease<'a>(tables: &'a Tables, service: &str) -> Option<&'a S
 /// Like [`group_lease`], for a task on a node. One that is too old would ignore the lease.
 pub(crate) fn task_lease<'a>(tables: &'a Tables, task: &Task, node: NodeId) -> Option<&'a String> {
     let has_home = tables.service(task.service)?.spec.has_home();
-    let can_lease = tables.node(node)?.description.format_version >= FormatVersion::V9;
-    if has_home && can_lease { group_lease(tables, &task.service_name) } else { None }
+    if has_home && tables.node(node)?.description.format_version >= FormatVersion::V9 {
+        group_lease(tables, &task.service_name)
+    } else {
+        None
+    }
 }
 
 /// Returns the record of a slot, or in a group those of all members.

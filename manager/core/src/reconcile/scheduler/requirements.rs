@@ -23,7 +23,7 @@ pub(super) struct Requirements<'a> {
     is_bridged: bool,
     /// Set for tasks with cluster volumes. Those may be named by slot, so no other task has the same requirements.
     unique_task: Option<TaskId>,
-    log_driver: &'a str,
+    log_driver: Option<&'a str>,
     format_version: FormatVersion,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Requirements<'a> {
             networks: task.spec.networks.iter().map(|request| request.target.as_str()).collect(),
             is_bridged: is_bridged(task),
             unique_task: task.has_cluster_volumes().then_some(task.id),
-            log_driver: task.spec.log_driver.as_ref().map_or("", |driver| driver.name.as_str()),
+            log_driver: task.spec.log_driver.as_ref().map(|driver| driver.name.as_str()),
             format_version: required::for_task(&task.spec),
         }
     }

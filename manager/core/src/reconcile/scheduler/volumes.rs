@@ -2,7 +2,7 @@
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    Availability, MountKind, Node, NodeDescription, NodeId, Task, TaskId, Volume, VolumeId, VolumeScope, VolumeSharing,
+    Availability, MountKind, Node, NodeDescription, NodeId, Task, Volume, VolumeId, VolumeScope, VolumeSharing,
     VolumeUse,
 };
 
@@ -70,9 +70,11 @@ impl VolumeObstacle<'_> {
 
 /// Returns the volumes for a task that is being assigned to a node. The scheduler has already checked that all are
 /// available.
-pub(crate) fn chosen_volumes(tables: &Tables, task: TaskId, node: NodeId) -> VolumeChoice {
-    let task = tables.task(task).filter(|task| task.has_cluster_volumes());
-    task.and_then(|task| choose(tables, task, tables.node(node)?).ok()).unwrap_or_default()
+pub(crate) fn chosen_volumes(tables: &Tables, task: &Task, node: NodeId) -> VolumeChoice {
+    if !task.has_cluster_volumes() {
+        return VolumeChoice::new();
+    }
+    tables.node(node).and_then(|node| choose(tables, task, node).ok()).unwrap_or_default()
 }
 
 type VolumeChoice = SortedMap<VolumeId, VolumeUse>;
