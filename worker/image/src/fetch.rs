@@ -15,6 +15,7 @@ use super::{
     content::LayerBlob,
     digest::{Digest, ImageId},
     error::ImageError,
+    files,
     index::StoredLayer,
     install::{Blob, ImageSource, Installer, StagedImage, StagedLayer},
     layers,
@@ -221,7 +222,7 @@ impl Layer<'_> {
     async fn unpack(&self) -> Result<StagedLayer, ImageError> {
         let installer = self.fetch.installer;
         let file = self.download().await?;
-        let _slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;
+        let slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;
         let (progress_sender, id) = (self.fetch.progress.clone(), self.blob.digest.short().to_owned());
         let (total, path) = (file.length, file.file.path().to_owned());
         let report =
@@ -234,7 +235,18 @@ impl Layer<'_> {
         let (staged, ()) =
             tokio::try_join!(installer.unpack(file.clone(), Some(self.diff_id.clone()), report), write_back)?;
         installer.commit_blob(self.blob.clone(), file).await?;
+        drop(slot);
+        if staged.entries() >= limits::EARLY_SYNC_ENTRIES_MIN && self.others_are_running() {
+            // Small files, and other programs' data, would otherwise wait for the final sync, while the cores are idle.
+            installer.blocking(|inner| files::sync_filesystem(&inner.paths.layers())).await?;
+        }
         Ok(staged)
+    }
+
+    /// Returns whether a layer of this fetch is being downloaded or unpacked.
+    fn others_are_running(&self) -> bool {
+        self.downloads.available_permits() < limits::CONCURRENT_LAYERS_MAX
+            || self.unpacks.available_permits() < limits::CONCURRENT_UNPACKS_MAX
     }
 
     async fn download(&self) -> Result<Blob, ImageError> {

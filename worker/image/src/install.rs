@@ -102,6 +102,10 @@ impl StagedLayer {
     pub(super) fn diff_id(&self) -> &Digest {
         &self.unpacked.diff_id
     }
+
+    pub(super) fn entries(&self) -> u64 {
+        self.unpacked.entries
+    }
 }
 
 impl Installer {

@@ -34,6 +34,8 @@ pub(super) const UNPACK_BLOCKS_MAX: usize = 8;
 pub(super) const WRITEBACK_FILE_BYTES_MIN: u64 = 64 << 10;
 /// Bytes of a large file that are unpacked between two starts of writeback. It is enough for sequential writes.
 pub(super) const WRITEBACK_STEP_BYTES: usize = 8 << 20;
+/// Entries from which a layer is synced while others are still fetched. Fewer add little to the final sync.
+pub(super) const EARLY_SYNC_ENTRIES_MIN: u64 = 1000;
 /// Maximum concurrent pulls. More would only compete for the same network and disk.
 pub(super) const CONCURRENT_PULLS_MAX: usize = 8;
 

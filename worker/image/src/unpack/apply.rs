@@ -34,6 +34,7 @@ pub(crate) struct Unpacked {
     pub(crate) diff_id: Digest,
     /// Total size of the layer's files in bytes.
     pub(crate) size: u64,
+    pub(crate) entries: u64,
     /// Parent directories that have no tar entry of their own. Parents come before children.
     pub(crate) implicit_directories: Vec<Vec<Vec<u8>>>,
 }
@@ -69,7 +70,7 @@ fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<
     let pipeline = reader.drain().map_err(|e| layer.read_error(e))?;
     layer.finish()?;
     let implicit_directories = layer.implicit_directories.into_iter().collect();
-    Ok(Unpacked { diff_id: pipeline.digest(), size: layer.bytes, implicit_directories })
+    Ok(Unpacked { diff_id: pipeline.digest(), size: layer.bytes, entries: layer.entries, implicit_directories })
 }
 
 #[derive(Debug)]
