@@ -13,6 +13,10 @@ pub(super) const SPARE_NAMESPACES: usize = 8;
 /// container's interfaces need (RTNL), and a CPU. The container has started by then.
 pub(super) const SPARE_REFILL_DELAY: Duration = Duration::from_millis(20);
 
+/// The spare namespaces whose sysctls are written through one mount of procfs. Each leaves dentries of the same names
+/// there, which a lookup compares one by one. With one mount, 1,000 namespaces take five times as long.
+pub(super) const NAMESPACES_PER_PROCFS: u64 = 64;
+
 /// The maximum number of local networks on one host. The default pools hold 31 subnets, and each bridge adds a rule or
 /// two for all containers' traffic.
 pub(super) const LOCAL_NETWORKS_MAX: usize = 1000;

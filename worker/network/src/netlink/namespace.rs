@@ -13,10 +13,11 @@ use std::thread::Thread;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
+use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
 use super::{Channel, RouteChannel};
 use crate::config::NamespaceSource;
-use crate::limits::SPARE_REFILL_DELAY;
+use crate::limits::{NAMESPACES_PER_PROCFS, SPARE_REFILL_DELAY};
 use crate::plan::Step;
 
 /// A network namespace and netlink sockets inside it.
@@ -33,10 +34,13 @@ pub(crate) struct Namespace {
 impl Namespace {
     /// Creates a namespace with loopback up.
     pub(crate) fn create() -> io::Result<Self> {
-        Self::create_from(None)
+        Self::create_from(None, None)
     }
 
-    fn create_from(source: Option<&NamespaceSource>) -> io::Result<Self> {
+    /// `procfs` is a mount to use instead of `/proc`.
+    fn create_from(source: Option<&NamespaceSource>, procfs: Option<&OwnedFd>) -> io::Result<Self> {
+        let procfs = procfs.map_or_else(|| "/proc".to_owned(), |mount| format!("/proc/self/fd/{}", mount.as_raw_fd()));
+        let settings = Path::new(&procfs).join("sys/net");
         let empty = source.map(|NamespaceSource(create)| create()).transpose()?;
         on_temporary_thread(|| {
             match empty {
@@ -53,14 +57,14 @@ impl Namespace {
                 ("ipv4/conf/default/rp_filter", "0"),
                 ("ipv4/ip_unprivileged_port_start", "0"),
             ] {
-                match fs::write(Path::new("/proc/sys/net").join(path), value) {
+                match fs::write(settings.join(path), value) {
                     // A kernel without IPv6 lacks the IPv6 sysctls.
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }
             }
             // As in Docker, so that users other than root can ping. A user namespace rejects groups that it does not map.
-            match fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647") {
+            match fs::write(settings.join("ipv4/ping_group_range"), "0 2147483647") {
                 Err(error) if error.kind() != ErrorKind::InvalidInput => return Err(error),
                 _ => {}
             }
@@ -152,16 +156,20 @@ impl SparePool {
         match self.ready.as_ref().map(receive) {
             Some(Ok(Ok(namespace))) => Ok(namespace),
             // An error in the pool may be long out of date.
-            _ => Namespace::create_from(self.source.as_ref()),
+            _ => Namespace::create_from(self.source.as_ref(), None),
         }
     }
 }
 
 fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSource>) {
-    loop {
-        let Err(TrySendError::Full(last) | TrySendError::Disconnected(last)) =
-            sender.try_send(Namespace::create_from(source))
-        else {
+    let mut procfs = None;
+    for number in 1_u64.. {
+        if number.is_multiple_of(NAMESPACES_PER_PROCFS) {
+            // Without it, `/proc` gives the same result.
+            procfs = detached_procfs().ok();
+        }
+        let namespace = Namespace::create_from(source, procfs.as_ref());
+        let Err(TrySendError::Full(last) | TrySendError::Disconnected(last)) = sender.try_send(namespace) else {
             continue;
         };
         if sender.send(last).is_err() {
@@ -171,10 +179,31 @@ fn fill(sender: &SyncSender<io::Result<Namespace>>, source: Option<&NamespaceSou
     }
 }
 
+/// Mounts a new instance of procfs, which disappears with its descriptor.
+fn detached_procfs() -> io::Result<OwnedFd> {
+    let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC)?;
+    fsconfig_create(&context)?;
+    Ok(fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?)
+}
+
 /// Runs `work` on a temporary thread, which may switch namespaces.
 pub(crate) fn on_temporary_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("netns".to_owned()).spawn_scoped(scope, work)?;
         thread.join().map_err(|_| io::Error::other("the thread in the namespace panicked"))?
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spares_get_their_own_settings_through_a_detached_procfs() {
+        let read = || fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+        let own = read().unwrap();
+        let namespace = Namespace::create_from(None, Some(&detached_procfs().unwrap())).unwrap();
+        assert_eq!(namespace.within(read).unwrap(), "0\n");
+        assert_eq!(read().unwrap(), own);
+    }
 }
