@@ -30,6 +30,10 @@ pub(super) const VXLAN_OVERHEAD_V6: u32 = 70;
 /// The minimum MTU for IPv6, in bytes (RFC 8200). The kernel disables IPv6 on interfaces with less.
 pub(super) const IPV6_MTU: u32 = 1280;
 
+/// A namespace with virtual IPs has a chain for each number of backends up to this, whether or not a service has that
+/// many. The kernel reads all backends when a chain is added, which takes a millisecond for 10,000 in every namespace.
+pub(super) const VIP_CHAINS_KEPT: u32 = 16;
+
 /// Elements in one netlink message: an attribute holds at most 65,535 bytes and an element takes at most 64.
 pub(super) const ELEMENTS_PER_MESSAGE: usize = 1000;
 

@@ -176,9 +176,13 @@ fn port_verdicts(services: &SortedMap<FamilyPort, PortGroup>, count: usize) -> S
 fn vips() -> impl Strategy<Value = Vips> {
     for_both_families(|family| {
         let one = |third: u8| (1..6u8).prop_map(move |last| address(family, third, last));
-        proptest::collection::btree_map(one(1), proptest::collection::vec(one(2), 0..4), 0..6)
-            .prop_map(SortedMap::from_iter)
-            .boxed()
+        proptest::collection::btree_map(
+            one(1),
+            prop_oneof![proptest::collection::vec(one(2), 0..4), proptest::collection::vec(one(2), 15..20)],
+            0..6,
+        )
+        .prop_map(SortedMap::from_iter)
+        .boxed()
     })
 }
 
@@ -197,6 +201,8 @@ fn services_add_no_chains_or_sets_and_a_new_task_changes_one_element() {
     let expected = "delete element inet shoal-names backends { 10.0.0.7 . 9 : 10.0.7.10 }\n\
         add element inet shoal-names backends { 10.0.0.7 . 9 : 10.0.7.11 }";
     assert_eq!(steps, [expected]);
+    replaced.get_mut(&address(IpFamily::V4, 0, 7)).unwrap().pop();
+    assert_eq!(Table::from_vips(&replaced).chains, many.chains, "a task that leaves must not add a chain");
 }
 
 proptest! {

@@ -16,6 +16,7 @@ use super::ast::ElementValue;
 use super::{
     Action, ChainHook, Change, Element, ElementBatch, Family, Hook, IpFamily, Key, Match, Rule, SetKind, Transaction,
 };
+use crate::limits::VIP_CHAINS_KEPT;
 
 /// Maps each virtual IP to its sorted backends. Connections are refused if the list is empty.
 pub(crate) type Vips = SortedMap<IpAddr, Vec<IpAddr>>;
@@ -84,10 +85,12 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
     let mut prepared = Vec::new();
     for &(family, count) in new_chains.iter().filter(|chain| !old_chains.contains(chain)) {
         let name = chain_name(family, count);
-        let draw =
-            |count| rule(&name, Vec::new(), Action::TranslateToSlot(family, VipSets::of(family).backends, count));
-        // The second rule is for a packet whose slot is deleted between its two lookups.
-        prepared.extend([Change::Chain { name: name.clone(), hook: None }, draw(count), draw(1)]);
+        prepared.push(Change::Chain { name: name.clone(), hook: None });
+        prepared.push(rule(&name, Vec::new(), Action::TranslateToSlot(family, VipSets::of(family).backends, count)));
+        if count > 1 {
+            // For a packet whose slot is deleted between its two lookups.
+            prepared.push(rule(&name, Vec::new(), Action::Jump(chain_name(family, 1))));
+        }
     }
     let mut batch = ElementBatch::default();
     for (vip, tasks) in old {
@@ -96,7 +99,7 @@ pub(crate) fn vip_changes(old: &Vips, new: &Vips) -> Vec<Transaction> {
     for (vip, tasks) in new {
         elements_only_in(*vip, tasks, old.get(vip), &mut |set, element| batch.added(set, element));
     }
-    let unused = old_chains.iter().filter(|chain| !new_chains.contains(chain));
+    let unused = old_chains.iter().rev().filter(|chain| !new_chains.contains(chain));
     let removed = unused.map(|&(family, count)| Change::ChainRemoved { name: chain_name(family, count) }).collect();
     let steps = [prepared, batch.changes().collect(), removed];
     steps.into_iter().filter(|changes| !changes.is_empty()).map(transaction).collect()
@@ -129,7 +132,14 @@ fn elements_only_in(
 /// Returns the numbers of backends that need a chain.
 fn backend_counts(vips: &Vips) -> SortedSet<(IpFamily, u32)> {
     let served = vips.iter().filter(|(_, tasks)| !tasks.is_empty());
-    served.map(|(vip, tasks)| (IpFamily::of(*vip), tasks.len() as u32)).collect()
+    let mut counts: SortedSet<(IpFamily, u32)> =
+        served.map(|(vip, tasks)| (IpFamily::of(*vip), tasks.len() as u32)).collect();
+    for family in IpFamily::BOTH {
+        if counts.iter().any(|(used, _)| *used == family) {
+            counts.extend((1..=VIP_CHAINS_KEPT).map(|count| (family, count)));
+        }
+    }
+    counts
 }
 
 fn chain_name(family: IpFamily, count: u32) -> String {

@@ -130,6 +130,10 @@ pub(super) fn exchange(stream: &mut TcpStream, text: &str) -> std::io::Result<()
 
 async fn connections_are_spread_over_tasks(translation: Mechanism) {
     let fixture = VipFixture::new(translation).await;
+    // Services with fewer and more tasks must not skew the choice.
+    let other = |last, tasks: &[u8]| VirtualService { address: task(last), ..vip(tasks) };
+    let services = vec![vip(&TASKS), other(3, &[21, 22]), other(4, &Vec::from_iter(31..60))];
+    fixture.networks.set_services(Vec::new(), services).await.unwrap();
     let answers = fixture.sample_backends(300);
     assert_eq!(answers.len(), 3, "{answers:?}");
     // The choice is random. Each task expects 100 connections, and the bounds are six standard deviations away.
