@@ -4,6 +4,7 @@
 # Usage: tests/bench/run.sh [--shoal-alone] [--short] [NAME...]
 #   scale first-answer failover    beside docker.io
 #   form                           init and four joins, beside docker.io
+#   bridge                         the time to start 100 and 1,000 tasks on a bridge
 #   image-fan-out                  five nodes start one image from a slow registry, beside docker.io
 #   move                           the pause of a container that moves with a 1 GB volume
 #   standby standby-memory         snapshots and a failover of PostgreSQL with 1 GB, and a standby of 200,000 files

@@ -3,6 +3,7 @@
 
 mod access;
 mod against;
+mod bridge;
 mod data_path;
 mod encryption;
 mod engine;

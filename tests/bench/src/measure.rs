@@ -21,6 +21,7 @@ pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "failover", run: failover },
     Measurement { name: "idle", run: growth::idle },
     Measurement { name: "growth", run: growth::growth },
+    Measurement { name: "bridge", run: crate::bridge::measure },
     Measurement { name: "daemon-away", run: growth::daemon_away },
     Measurement { name: "releases", run: crate::releases::measure },
     ENCRYPTION,
