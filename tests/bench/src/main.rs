@@ -75,12 +75,5 @@ fn main() {
     if selected.is_empty() || selected.iter().any(|name| name == oci_runtime::NAME) {
         oci_runtime::measure(length);
     }
-    if selected.is_empty() || selected.iter().any(|name| name == engine::NAME) {
-        engine::measure(engines, length);
-    } else if selected.iter().any(|name| name == engine::run::NAME) {
-        engine::run::measure(engines, length);
-    }
-    if selected.is_empty() || selected.iter().any(|name| name == engine::pull::NAME) {
-        engine::pull::measure(engines, length);
-    }
+    engine::measure(&selected, engines, length);
 }

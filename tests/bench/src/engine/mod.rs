@@ -21,10 +21,22 @@ use crate::table::Table;
 /// The command-line name of these benchmarks.
 pub(crate) const NAME: &str = "engine";
 
-/// Runs the benchmarks on `engines` and prints the results.
-pub(crate) fn measure(engines: &[Engine], length: RunLength) {
+/// Runs the selected benchmarks, or all of them, on `engines` and prints the results.
+pub(crate) fn measure(selected: &[String], engines: &[Engine], length: RunLength) {
+    let is_selected = |name: &str| selected.is_empty() || selected.iter().any(|chosen| chosen == name);
+    if is_selected(NAME) || is_selected(run::NAME) {
+        run::measure(engines, length);
+    }
+    if is_selected(NAME) {
+        measure_builds_and_transfers(engines, length);
+    }
+    if is_selected(pull::NAME) {
+        pull::measure(engines, length);
+    }
+}
+
+fn measure_builds_and_transfers(engines: &[Engine], length: RunLength) {
     crate::interrupt::watch();
-    run::measure(engines, length);
     let testbed = Testbed::new(engines, length);
     let mut table = Table::new();
     builds::cold(&testbed, &mut table);
