@@ -14,7 +14,7 @@ use rustix::process::fchdir;
 use shoal_collections::SortedMap;
 
 use crate::failure::{Stage, StartFailure};
-use crate::init_process::blank_namespace::BlankCopy;
+use crate::init_process::blank_namespace::HostMounts;
 use crate::init_process::detached::{attach, clone_mount, clone_path, is_directory, new_mount, open_directory};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::overlay::open_layers;
@@ -29,8 +29,10 @@ pub(super) struct BindSources {
     mounts: SortedMap<usize, OwnedFd>,
     /// The mounts are attached in the staging directory, and must be copied.
     is_staged: bool,
-    /// Set if the container's mount namespace does not have the host's mounts.
-    pub(super) blank: Option<BlankCopy>,
+    /// `None` in a user namespace, from which the process cannot return.
+    host: Option<HostMounts>,
+    /// The container's mount namespace does not have the host's mounts.
+    pub(super) is_blank: bool,
 }
 
 /// The positions of the sources that `BindSources::stage` has attached.
@@ -45,7 +47,8 @@ impl BindSources {
         ipc_owner: Option<&OwnedFd>,
         user: Option<&OwnedFd>,
     ) -> Result<Self, StartFailure> {
-        let mut sources = Self::default();
+        let host = HostMounts::open().at(Stage::Namespace, || "the host's mounts".to_owned())?;
+        let mut sources = Self { host: Some(host), ..Self::default() };
         for (index, mount) in plan.mounts.iter().enumerate() {
             let source = match (&mount.kind, ipc_owner) {
                 (PlannedKind::Bind(bind), _) if !bind.in_root && (user.is_some() || !can_open_late(bind, plan)) => {
@@ -86,11 +89,30 @@ impl BindSources {
         root: &Root,
         bind: &PlannedBind,
     ) -> Result<OwnedFd, StartFailure> {
-        if !bind.in_root {
-            let open = || open_bind(single, bind, None);
-            return self.blank.as_ref().map_or_else(open, |blank| blank.on_host(single, open));
+        if bind.in_root {
+            let source = root.open(&bind.source, OFlags::PATH);
+            return configure(bind, source.and_then(|source| clone_mount(source, bind.recursive)));
         }
-        configure(bind, root.open(&bind.source, OFlags::PATH).and_then(|source| clone_mount(source, bind.recursive)))
+        match &self.host {
+            Some(host) if self.is_blank => host.visit(single, || open_bind(single, bind, None)),
+            Some(_) | None => open_bind(single, bind, None),
+        }
+    }
+
+    /// Opens a source without the mount namespaces that are pinned below it, such as snapd's in `/run`. The kernel refuses
+    /// to attach those. A copy of the host's namespace leaves them out, and keeps the peer groups.
+    pub(super) fn reopen_without_namespaces(
+        &self,
+        single: &SingleThread,
+        bind: &PlannedBind,
+    ) -> Option<Result<OwnedFd, StartFailure>> {
+        if bind.in_root {
+            return None;
+        }
+        Some(self.host.as_ref()?.visit(single, || {
+            sys::unshare_namespaces(single, libc::CLONE_NEWNS).at(Stage::Namespace, || "mount".to_owned())?;
+            open_bind(single, bind, None)
+        }))
     }
 
     /// Attaches the sources and the root in a tmpfs that becomes the working directory, before the process enters a user
@@ -118,7 +140,8 @@ impl Staged {
             .0
             .into_iter()
             .map(|index| Ok((index, open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?)));
-        let sources = BindSources { mounts: sources.collect::<io::Result<_>>()?, is_staged: true, blank: None };
+        let sources =
+            BindSources { mounts: sources.collect::<io::Result<_>>()?, is_staged: true, ..BindSources::default() };
         let root = clone_path(STAGED_ROOT, true)?;
         attach(&root, open_directory(".")?)?;
         Ok((sources, Root::new(root)))

@@ -16,6 +16,7 @@ use crate::init_process::detached::{attach, clone_path, new_mount, open_director
 use crate::init_process::failure::AtStage;
 use crate::init_process::namespaces::Namespaces;
 use crate::init_process::root::Root;
+use crate::init_process::rootfs;
 use crate::init_process::user_namespace::with_helper;
 use crate::sys::{self, SingleThread};
 
@@ -38,41 +39,43 @@ pub(crate) fn create_blank_namespace(single: &SingleThread) -> io::Result<OwnedF
     with_helper(single, enter, |process| Ok(File::open(process.join("ns/mnt"))?.into()))
 }
 
-/// The two mount namespaces of a child that has entered a copy of the blank one.
-#[derive(Debug)]
-pub(super) struct BlankCopy {
-    host: File,
-    own: File,
+/// Joins `namespaces` with a copy of `blank` as the mount namespace, and attaches the detached `root` in it.
+pub(super) fn enter_copy(
+    single: &SingleThread,
+    blank: &OwnedFd,
+    namespaces: &Namespaces<'_>,
+    root: &Root,
+) -> Result<(), StartFailure> {
+    let detail = || "the blank mount namespace".to_owned();
+    sys::join_namespaces(single, blank, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
+    namespaces.join()?;
+    attach(root, open_directory(MOUNTPOINT).at(Stage::Rootfs, detail)?).at(Stage::Rootfs, detail)
 }
 
-impl BlankCopy {
-    /// Joins `namespaces` with a copy of `blank` as the mount namespace, and attaches the detached `root` in it.
-    pub(super) fn enter(
-        single: &SingleThread,
-        blank: &OwnedFd,
-        namespaces: &Namespaces<'_>,
-        root: &Root,
-    ) -> Result<Self, StartFailure> {
-        let detail = || "the blank mount namespace".to_owned();
-        let host = File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)?;
-        sys::join_namespaces(single, blank, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
-        namespaces.join()?;
-        attach(root, open_directory(MOUNTPOINT).at(Stage::Rootfs, detail)?).at(Stage::Rootfs, detail)?;
-        Ok(Self { host, own: File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)? })
+/// The mount namespace and the root directory in which a child began. They differ if the keeper runs in a chroot.
+#[derive(Debug)]
+pub(super) struct HostMounts {
+    namespace: File,
+    root: OwnedFd,
+}
+
+impl HostMounts {
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self { namespace: File::open("/proc/self/ns/mnt")?, root: open_directory("/")? })
     }
 
-    /// Calls `open` in the host's mount namespace.
-    pub(super) fn on_host(
+    /// Calls `open` there, and returns to the current mount namespace.
+    pub(super) fn visit(
         &self,
         single: &SingleThread,
         open: impl FnOnce() -> Result<OwnedFd, StartFailure>,
     ) -> Result<OwnedFd, StartFailure> {
-        let join = |namespace| {
-            sys::join_namespaces(single, namespace, libc::CLONE_NEWNS).at(Stage::Namespace, || "mount".to_owned())
-        };
-        join(&self.host)?;
+        let detail = || "mount".to_owned();
+        let own = File::open("/proc/self/ns/mnt").at(Stage::Namespace, detail)?;
+        sys::join_namespaces(single, &self.namespace, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
+        rootfs::enter(&self.root).at(Stage::Namespace, detail)?;
         let opened = open();
-        join(&self.own).and(opened)
+        sys::join_namespaces(single, &own, libc::CLONE_NEWNS).at(Stage::Namespace, detail).and(opened)
     }
 }
 

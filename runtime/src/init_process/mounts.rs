@@ -38,10 +38,17 @@ pub(super) fn mount_all<'a>(
     for (index, planned) in plan.mounts.iter().enumerate() {
         let source = sources.take(index).at(Stage::Mount, || planned.target.display().to_string())?;
         let mount = match (&planned.kind, source) {
-            (_, Some(source)) => Some(bind(root, &planned.target, source)?),
-            (PlannedKind::Bind(source), None) => {
-                Some(bind(root, &planned.target, sources.open_late(single, root, source)?)?)
+            (PlannedKind::Bind(source), opened) => {
+                let opened = opened.map_or_else(|| sources.open_late(single, root, source), Ok)?;
+                Some(bind(root, &planned.target, opened).or_else(|failure| {
+                    if failure.errno != libc::ELOOP {
+                        return Err(failure);
+                    }
+                    let reopened = sources.reopen_without_namespaces(single, source).unwrap_or(Err(failure))?;
+                    bind(root, &planned.target, reopened)
+                })?)
             }
+            (_, Some(source)) => Some(bind(root, &planned.target, source)?),
             (PlannedKind::Filesystem(filesystem), None) => {
                 mount_filesystem(root, planned, filesystem, plan.namespaces.user.is_some())?
             }

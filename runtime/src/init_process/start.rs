@@ -10,7 +10,7 @@ use rustix::process::{fchdir, getcwd};
 use crate::cgroup;
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::bind_sources::BindSources;
-use crate::init_process::blank_namespace::BlankCopy;
+use crate::init_process::blank_namespace;
 use crate::init_process::channel::{CgroupEntry, Channel};
 use crate::init_process::console::Terminal;
 use crate::init_process::detached::{new_mount, open_directory};
@@ -106,7 +106,8 @@ fn enter_namespaces(
     if let Some(blank) = blank
         && let Some(root) = rootfs::open_detached(plan)
     {
-        sources.blank = Some(BlankCopy::enter(single, &blank, namespaces, &root)?);
+        blank_namespace::enter_copy(single, &blank, namespaces, &root)?;
+        sources.is_blank = true;
         namespaces.create(channel)?;
         return Ok((sources, root));
     }

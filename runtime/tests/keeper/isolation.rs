@@ -62,6 +62,27 @@ fn mounts_that_the_host_makes_after_the_first_container_are_bound_and_propagate(
 }
 
 #[test]
+fn a_directory_with_a_pinned_mount_namespace_can_be_bound() {
+    let fixture = Fixture::on_v2();
+    // This keeper has a mount namespace of its own, which ends with it.
+    let keeper = fixture.keeper.info().unwrap().pid.to_string();
+    let script = r#"mkdir "$0" && mount -t tmpfs --make-private tmpfs "$0" && cd "$0" && touch ns &&
+        unshare --mount=ns true && mkdir disk && mount -t tmpfs tmpfs disk && echo found >disk/name"#;
+    let mut command = std::process::Command::new("nsenter");
+    command.args(["--mount", "--target", &keeper, "sh", "-c", script]).arg(fixture.path("pins"));
+    assert!(command.status().unwrap().success());
+    let mut spec = fixture.shell("c", "cat /late/disk/name /early/pins/disk/name");
+    // A source that contains the container's root is opened before the others.
+    for (target, source) in [("/late", fixture.path("pins")), ("/early", fixture.path(""))] {
+        spec.mounts.push(Mount { target: target.into(), kind: MountKind::Bind(BindMount::new(source, false)) });
+    }
+    fixture.keeper.create(&spec).unwrap();
+    fixture.keeper.start(&spec.id).unwrap();
+    assert_eq!(fixture.wait(&spec.id).code(), 0);
+    assert_eq!(fixture.log_text(&spec.id), "found\nfound\n");
+}
+
+#[test]
 fn submounts_of_a_read_only_bind_can_stay_writable() {
     let fixture = Fixture::new();
     for (writable_below, options) in [(false, " /m/shm ro"), (true, " /m/shm rw")] {
