@@ -428,7 +428,6 @@ impl Lifecycle {
         }
         let aside = self.rootfs.set_aside(id);
         let released = self.release(id, removal);
-        // The sync comes first, so that the container cannot return beside a new one with its name.
         let synced = self.sync_removal(id);
         self.rootfs.delete_files(&aside).and(synced).and(released)
     }
