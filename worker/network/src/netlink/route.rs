@@ -157,6 +157,7 @@ impl RouteChannel {
             }
             Step::Subinterface { .. } | Step::Vlan { .. } => vec![self.subinterface_request(step, inside)?],
             Step::LinkUp { name } => vec![change(set_up(link(name, None)))],
+            Step::LinkLocalGenerated { name } => vec![address_generation(name, GENERATE_EUI64)],
             Step::Mtu { name, mtu } => vec![change(with(link(name, None), LinkAttribute::Mtu(*mtu)))],
             Step::Mac { name, mac } => vec![change(with(link(name, None), LinkAttribute::Address(mac.0.to_vec())))],
             Step::LinkRemoved { name } => {
@@ -313,10 +314,17 @@ fn random_mac() -> LinkAttribute {
 
 /// Keeps an interface from getting an IPv6 link-local address, whose routes make adding further interfaces slower.
 fn without_link_local(name: &str) -> Request<RouteNetlinkMessage> {
+    address_generation(name, GENERATE_NONE)
+}
+
+/// Values of `addr_gen_mode`.
+const GENERATE_EUI64: u8 = 0;
+const GENERATE_NONE: u8 = 1;
+
+fn address_generation(name: &str, mode: u8) -> Request<RouteNetlinkMessage> {
     const AF_SPEC: u16 = 26;
     const ADDR_GEN_MODE: u16 = 8;
-    const MODE_NONE: u8 = 1;
-    let mode = nest(AF_SPEC, &[nest(AF_INET6 as u16, &[bytes(ADDR_GEN_MODE, &[MODE_NONE])])]);
+    let mode = nest(AF_SPEC, &[nest(AF_INET6 as u16, &[bytes(ADDR_GEN_MODE, &[mode])])]);
     // The kernel or the interface may have no IPv6.
     request(
         RouteNetlinkMessage::NewLink(with(link(name, None), LinkAttribute::Other(mode))),

@@ -339,7 +339,9 @@ impl Interface {
         let name = &self.name();
         // The namespace creates no link-local addresses by default, because most containers have no IPv6.
         let has_ipv6 = self.addresses().any(|own| own.address.is_ipv6());
-        if has_ipv6 && self.is_shared() {
+        // The user's sysctls may say how the kernel generates the address.
+        let is_generated = self.is_shared() || !self.options.settings.is_empty();
+        if has_ipv6 && is_generated {
             plan.container(Step::SettingInside {
                 path: format!("ipv6/conf/{name}/addr_gen_mode"),
                 value: "0".to_owned(),
@@ -349,9 +351,10 @@ impl Interface {
             plan.container(Step::SettingInside { path: setting.path(name), value: setting.value.clone() });
         }
         plan.container(Step::LinkUp { name: name.clone() });
-        if has_ipv6 && !self.is_shared() {
+        if has_ipv6 && !is_generated {
             // The kernel would run duplicate address detection on one that it generates, and the bridge would flood that.
             plan.container(Step::Address { link: name.clone(), address: self.mac().link_local() });
+            plan.container(Step::LinkLocalGenerated { name: name.clone() });
         }
         let extra = self.options.extra_addresses.iter().map(|address| Cidr {
             address: *address,

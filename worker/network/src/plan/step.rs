@@ -110,6 +110,10 @@ pub(crate) enum Step {
     LinkUp {
         name: String,
     },
+    /// Lets the kernel generate the IPv6 link-local address whenever the interface comes up without it.
+    LinkLocalGenerated {
+        name: String,
+    },
     Mtu {
         name: String,
         mtu: u32,
@@ -296,6 +300,7 @@ impl fmt::Display for Step {
             Self::LoopbackRoute { link } => write!(out, "add route local ::1/128 dev {link}"),
             Self::SettingInside { path, value } => write!(out, "set {path} = {value}"),
             Self::LinkUp { name } => write!(out, "bring up link {name}"),
+            Self::LinkLocalGenerated { name } => write!(out, "set link {name} addrgenmode eui64"),
             Self::Mtu { name, mtu } => write!(out, "set mtu of {name} to {mtu}"),
             Self::Mac { name, mac } => write!(out, "set mac of {name} to {mac}"),
             Self::LinkRemoved { name } => write!(out, "delete link {name}"),

@@ -47,4 +47,8 @@ async fn a_new_container_is_silent_and_reachable_at_its_link_local_address() {
         within(&old, || UdpSocket::bind("[::]:0").unwrap().send_to(b"?", to).unwrap());
         assert_eq!(server.recv(&mut [0; 2]).unwrap(), 1);
     }
+
+    // The kernel restores the address if the container takes its interface down and up.
+    let mode = within(&new, || std::fs::read_to_string("/proc/sys/net/ipv6/conf/eth0/addr_gen_mode").unwrap());
+    assert_eq!(mode, "0\n");
 }
