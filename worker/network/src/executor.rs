@@ -59,6 +59,9 @@ impl Executor {
         let outcome = self.perform_steps(plan, &mut inside);
         outcome.map_err(|failure| {
             self.routes.reset();
+            if let Some(namespace) = &mut inside {
+                remove_subinterfaces(namespace, plan);
+            }
             let step = failure.position.and_then(|position| plan.steps.get(position));
             if let (Some((_, Step::Veth { bridge, .. })), Some(EXFULL)) = (step, failure.error.raw_os_error()) {
                 return NetworkError::BridgeFull(bridge.clone());
@@ -323,15 +326,32 @@ fn attach_inside(namespace: &Namespace, link: &str) -> io::Result<()> {
     namespace.within(|| attach_reply_program(link).map_err(io::Error::other))
 }
 
+/// Frees the addresses of a failed plan's macvlan and ipvlan interfaces now. Its new namespace is not mounted, and the
+/// kernel would delete them only later.
+fn remove_subinterfaces(namespace: &mut Namespace, plan: &NetworkPlan) {
+    if !namespace.fresh {
+        return;
+    }
+    namespace.routes.reset();
+    for (_, step) in &plan.steps {
+        if let Step::Subinterface { inside, .. } = step {
+            let _deleted_later = remove_link(namespace, inside);
+        }
+    }
+}
+
+fn remove_link(namespace: &mut Namespace, name: &str) -> io::Result<()> {
+    let removed = namespace.routes.queue(&Step::LinkRemoved { name: name.to_owned() }, 0, None);
+    removed.and_then(|()| namespace.routes.flush()).map_err(|failure| failure.error)
+}
+
 /// Deletes an interface in the namespace mounted at `namespace`. Does nothing if the namespace is gone, as after a
 /// reboot.
 fn delete_inside(namespace: &Path, inside: &str) -> io::Result<()> {
     if !is_namespace(namespace) {
         return Ok(());
     }
-    let mut namespace = Namespace::open(namespace)?;
-    let removed = namespace.routes.queue(&Step::LinkRemoved { name: inside.to_owned() }, 0, None);
-    removed.and_then(|()| namespace.routes.flush()).map_err(|failure| failure.error)
+    remove_link(&mut Namespace::open(namespace)?, inside)
 }
 
 /// Returns whether a namespace is bind-mounted at `path`.
