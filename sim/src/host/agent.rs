@@ -9,7 +9,7 @@ use shoal_manager_core::SessionId;
 use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, Revision, TaskId, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, PersistedState, PullId, StateUpdate, WorkerCore, WriteQueue};
 
-use crate::limits::RECONNECT;
+use crate::limits::{RECONNECT, REDIRECTS};
 
 /// A simulated worker process.
 #[derive(Debug)]
@@ -112,7 +112,38 @@ impl AgentProcess {
     }
 }
 
+impl LiveSession {
+    pub(crate) fn new(id: SessionId, now: Timestamp) -> Self {
+        Self {
+            id,
+            last_received: now,
+            heartbeats: VecDeque::new(),
+            last_report: None,
+            applied: Default::default(),
+            volumes: None,
+        }
+    }
+}
+
 impl LeaderSearch {
+    /// Ends the search. If the session is lost, the same manager is tried first.
+    pub(crate) fn on_welcome(&mut self) {
+        self.pause = RECONNECT.0;
+        self.redirects = 0;
+        self.next_manager = self.next_manager.wrapping_sub(1);
+    }
+
+    /// Returns whether `leader` is tried next, which it is until the redirect limit is reached.
+    pub(crate) fn redirect(&mut self, leader: Option<String>) -> bool {
+        if leader.is_none() || self.redirects >= REDIRECTS {
+            self.redirects = 0;
+            return false;
+        }
+        self.redirects += 1;
+        self.hint = leader;
+        true
+    }
+
     /// Picks the manager to try next.
     pub(crate) fn next(&mut self, managers: &[String]) -> Option<String> {
         if let Some(hint) = self.hint.take() {

@@ -12,7 +12,7 @@ use shoal_worker_core::{Action, Input};
 use super::World;
 use crate::event::{DaemonEvent, Event};
 use crate::host::{AgentProcess, LiveSession, host_at, jitter};
-use crate::limits::{AGENT_QUEUE, HEARTBEAT, RECONNECT, REDIRECTS, REGISTER_TIMEOUT, SESSION_TIMEOUT};
+use crate::limits::{AGENT_QUEUE, HEARTBEAT, RECONNECT, REGISTER_TIMEOUT, SESSION_TIMEOUT};
 use crate::network::HostId;
 use crate::scenario::Scenario;
 use crate::stream::{Down, Up};
@@ -207,12 +207,9 @@ impl<S: Scenario> World<S> {
     fn follow_redirect(&mut self, host: HostId, leader: Option<String>) {
         let Some(agent) = &mut self.hosts[host.0].agent else { return };
         let attempt = agent.leader_search.attempt;
-        if leader.is_some() && agent.leader_search.redirects < REDIRECTS {
-            agent.leader_search.redirects += 1;
-            agent.leader_search.hint = leader;
+        if agent.leader_search.redirect(leader) {
             self.schedule_daemon_event(Duration::from_micros(10), host, DaemonEvent::Connect { attempt });
         } else {
-            agent.leader_search.redirects = 0;
             self.reconnect_after_backoff(host);
         }
     }
@@ -266,18 +263,8 @@ impl<S: Scenario> World<S> {
         agent.leader_search.opening = None;
         match frame {
             Down::Welcome => {
-                agent.leader_search.pause = RECONNECT.0;
-                agent.leader_search.redirects = 0;
-                // If this session is lost, try the same manager first.
-                agent.leader_search.next_manager = agent.leader_search.next_manager.wrapping_sub(1);
-                agent.session = Some(LiveSession {
-                    id: session,
-                    last_received: now,
-                    heartbeats: Default::default(),
-                    last_report: None,
-                    applied: Default::default(),
-                    volumes: None,
-                });
+                agent.leader_search.on_welcome();
+                agent.session = Some(LiveSession::new(session, now));
                 self.report_volumes(host);
                 self.fault_rates.stats.sessions += 1;
                 self.feed_agent(host, Input::SessionUp);
