@@ -38,7 +38,8 @@ pub(crate) const KILL_WAIT: Duration = Duration::from_secs(10);
 /// a backlog of earlier events delays it.
 pub(crate) const START_WAIT: Duration = Duration::from_secs(10);
 /// How long after its creation the files of an auto-removed container are saved without a sync. `run` starts it within
-/// milliseconds. A later start is synced, because the disk may by then say that the container was never started.
+/// milliseconds. A later start is synced, because the kernel may have written the record of the created container by
+/// then, and a power failure would restore that record.
 pub(crate) const UNSYNCED_PERIOD: Duration = Duration::from_secs(1);
 /// Published ports per container. Each needs a socket and an nftables element.
 pub(crate) const PORTS_MAX: usize = 4096;

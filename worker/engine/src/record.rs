@@ -495,7 +495,7 @@ mod tests {
         dir.mark_unsynced().unwrap();
         let mark = fs::File::open(dir.file(UNSYNCED_FILE)).unwrap();
         let now = std::time::SystemTime::now();
-        // The second is what a clock that was set back leaves.
+        // The mark is in the future if the clock was set back.
         for marked_at in [now - UNSYNCED_PERIOD, now + 1000 * UNSYNCED_PERIOD] {
             mark.set_modified(marked_at).unwrap();
             assert_eq!(dir.unless_unsynced(Durability::Synced), Durability::Synced);

@@ -70,8 +70,8 @@ impl RootFilesystems {
         Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
     }
 
-    /// Renames the container's directories, which is much faster than deleting them. Returns the name under which they
-    /// must be deleted. What cannot be renamed, as on a full disk, stays under the ID.
+    /// Renames the container's directories, which is much faster than deleting them, and returns their new name. If a
+    /// rename fails, as on a full disk, that directory keeps the ID as its name.
     pub(crate) fn set_aside(&self, id: &str) -> String {
         let name = format!("{id}{ASIDE_SUFFIX}");
         for parent in self.roots.parents() {

@@ -212,7 +212,7 @@ impl<'a> Driver<'a> {
             return self.copier.copy(self.fleet, from, &self.record.group, is_final).await;
         }
         volumes::check_unwritten(self.fleet, &self.record).await?;
-        // While the copy writes to Docker's volumes, their times do not show what others write.
+        // The copy changes the times of Docker's files, so writes by other programs cannot be detected until it ends.
         self.record.copied_at.clear();
         self.record.store(self.fleet).await?;
         self.copier.copy(self.fleet, from, &self.record.group, is_final).await?;

@@ -1,5 +1,5 @@
-//! An image of real files: what some of this machine's Debian packages have in /usr, in layers like those of Docker
-//! Hub's `python` image. The same versions of the packages give the same files.
+//! Builds an image from the files that some of the host's Debian packages install in /usr, in layers like those of
+//! Docker Hub's `python` image. The same versions of the packages give the same files.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};

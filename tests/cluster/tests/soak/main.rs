@@ -19,7 +19,7 @@ use workload::Workload;
 /// The shortest time from the start of one round to that of the next.
 const ROUND: Duration = Duration::from_secs(15);
 
-/// The pause before a sample, in which the daemons finish what the round left them to do.
+/// The pause before a sample, in which the daemons finish the round's background work.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// Requests per second. This rate fills the access log that each proxy keeps in memory during the warm-up.

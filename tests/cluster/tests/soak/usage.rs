@@ -1,4 +1,4 @@
-//! Samples what each host uses, and holds the rule for each resource.
+//! Samples each host's resource usage, and defines how much each resource may grow.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

@@ -61,8 +61,8 @@ pub(crate) enum Starter {
 pub(crate) enum Removal {
     KeepVolumes,
     WithVolumes,
-    /// Auto-removal, with the volumes. Waiters learn of it before the container's files are deleted and that is synced,
-    /// because the next daemon would remove the container again.
+    /// Auto-removal, with the volumes. Waiters are notified before the container's files are deleted. This is safe,
+    /// because after a crash the next daemon repeats the removal.
     AfterExit,
 }
 

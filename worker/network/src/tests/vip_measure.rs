@@ -97,8 +97,10 @@ async fn a_change_in_every_namespace() {
         let memory = memory_kib().saturating_sub(before);
         // After a new interface, the next verification is a full one.
         endpoint(&networks, NAMESPACES + 1).await;
-        let (mut worst, mut changes) = (Duration::ZERO, 0_u16);
-        let (replacing, busy) = (Instant::now(), cpu_time());
+        let mut worst = Duration::ZERO;
+        let mut changes = 0_u16;
+        let replacing = Instant::now();
+        let busy = cpu_time();
         while replacing.elapsed() < REPLACING {
             let begin = Instant::now();
             // As in a rolling update, the old task leaves before the new one joins.
