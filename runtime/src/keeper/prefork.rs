@@ -187,7 +187,7 @@ impl Keeper {
     }
 }
 
-/// How long a pool that is not empty waits to replace a child, so that this does not delay that container's start.
-const REFILL_DELAY: Duration = Duration::from_millis(20);
+/// How long a pool that is not empty waits to replace a child, so that this does not delay a short `run`.
+const REFILL_DELAY: Duration = Duration::from_millis(50);
 /// Initial and maximum delay between attempts to remove stale cgroups.
 const STALE_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));

@@ -10,8 +10,8 @@ pub(super) const COMMAND_QUEUE_LENGTH: usize = 256;
 pub(super) const SPARE_NAMESPACES: usize = 8;
 
 /// How long a full pool waits to replace a namespace, unless it runs empty. Creating one takes the lock that the new
-/// container's interfaces need (RTNL), and a CPU. The container has started by then.
-pub(super) const SPARE_REFILL_DELAY: Duration = Duration::from_millis(20);
+/// container's interfaces need (RTNL), and a CPU. A short `run` has ended by then.
+pub(super) const SPARE_REFILL_DELAY: Duration = Duration::from_millis(50);
 
 /// The spare namespaces whose sysctls are written through one mount of procfs. Each leaves dentries of the same names
 /// there, which a lookup compares one by one. With one mount, 1,000 namespaces take five times as long.
