@@ -23,12 +23,13 @@ const SAMPLING_TIME_MAX: Duration = Duration::from_secs(180);
 /// Compares the selected operations, or all, and prints the table. Returns the exit status.
 pub(crate) fn compare(other: &Path, selected: &[String]) -> i32 {
     let names: Vec<&str> = OPERATIONS.iter().map(|operation| operation.name).collect();
-    if let Some(name) = selected.iter().find(|name| !names.contains(&name.as_str())) {
+    let selected: Vec<&str> = selected.iter().flat_map(|name| expand(name)).collect();
+    if let Some(name) = selected.iter().find(|name| !names.contains(name)) {
         eprintln!("--against cannot run {name}; it runs {}", names.join(", "));
         return 2;
     }
     crate::interrupt::watch();
-    let is_selected = |operation: &&Operation| selected.is_empty() || selected.iter().any(|it| it == operation.name);
+    let is_selected = |operation: &&Operation| selected.is_empty() || selected.contains(&operation.name);
     let operations: Vec<&Operation> = OPERATIONS.iter().filter(is_selected).collect();
     // Bonferroni's correction.
     let figures: usize = operations.iter().map(|operation| operation.figures.len()).sum();
@@ -45,6 +46,15 @@ pub(crate) fn compare(other: &Path, selected: &[String]) -> i32 {
     let count = |verdict| verdicts.iter().filter(|it| **it == verdict).count();
     println!("\n{} worse by more than 10%, {} undecided", count(Verdict::Worse), count(Verdict::Undecided));
     verdicts.into_iter().max().unwrap_or(Verdict::Undecided).exit_status()
+}
+
+/// Replaces the name of a full benchmark with the operations that correspond to it.
+fn expand(name: &str) -> Vec<&str> {
+    match name {
+        "idle" => vec!["memory"],
+        "engine" => vec!["run", "build", "transfers", "logs"],
+        _ => vec![name],
+    }
 }
 
 fn sample(operation: &Operation, other: &Path, error_rate: f64) -> Vec<Ratios> {
