@@ -5,7 +5,7 @@ use std::time::Instant;
 use shoal_cluster_tests::{Client, Engine, Follower, Swarm};
 
 use crate::footprint::settle;
-use crate::measurement::{WAIT_TIMEOUT, wait_containers};
+use crate::measurement::{WAIT_TIMEOUT, host_with_idle_image, wait_containers};
 use crate::table::Row;
 
 const FEW: Row = Row { name: "start 100 tasks on a bridge, median of 3", unit: "s", target: "" };
@@ -18,10 +18,7 @@ pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
     if engine == Engine::Docker {
         return Vec::new();
     }
-    let swarm = Swarm::with_flags(Client::Docker, 1, 0, &["--debug=false"]);
-    let registry = swarm.start_registry();
-    let image = registry.push_idle("idle", "1");
-    swarm.cli_ok(&format!("pull {image}"));
+    let (swarm, _registry, image) = host_with_idle_image();
     let mut few = ["few1", "few2", "few3"].map(|name| time_start(&swarm, name, &image, 100));
     few.sort_by(f64::total_cmp);
     let host = time_start(&swarm, "host", &format!("--network host {image}"), 1000);

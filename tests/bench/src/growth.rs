@@ -6,7 +6,7 @@ use std::time::Duration;
 use shoal_cluster_tests::{Client, Engine, HttpPoller, Swarm};
 
 use crate::footprint::{engine_processes, mib, resident_parts_kib, settle};
-use crate::measurement::{pause, wait_containers};
+use crate::measurement::{host_with_idle_image, pause, wait_containers};
 use crate::table::Row;
 
 const IDLE: Row = Row { name: "idle manager with its helper processes, RSS", unit: "MiB", target: "at most 35" };
@@ -36,10 +36,7 @@ pub(crate) fn growth(engine: Engine) -> Vec<(Row, f64)> {
     if engine == Engine::Docker {
         return Vec::new();
     }
-    let swarm = Swarm::with_flags(Client::Docker, 1, 0, &["--debug=false"]);
-    let registry = swarm.start_registry();
-    let image = registry.push_idle("idle", "1");
-    swarm.cli_ok(&format!("pull {image}"));
+    let (swarm, _registry, image) = host_with_idle_image();
     let host = &swarm.hosts[0];
     let create = |flags: &str, replicas: usize| {
         swarm.cli_ok(&format!("service create -d --name app --replicas {replicas} {flags} {image}"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Engine, Host, wait_for};
+use shoal_cluster_tests::{Client, Engine, Host, Registry, Swarm, wait_for};
 
 use crate::table::Row;
 
@@ -14,6 +14,15 @@ pub(crate) struct Measurement {
 
 /// Timeout for every wait. Docker takes 20 s for some steps.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Starts a swarm of one host, and pulls an image whose program only waits. Returns that image's name.
+pub(crate) fn host_with_idle_image() -> (Swarm, Registry, String) {
+    let swarm = Swarm::with_flags(Client::Docker, 1, 0, &["--debug=false"]);
+    let registry = swarm.start_registry();
+    let image = registry.push_idle("idle", "1");
+    swarm.cli_ok(&format!("pull {image}"));
+    (swarm, registry, image)
+}
 
 /// Waits until the engine reports `count` running containers on the host.
 pub(crate) fn wait_containers(host: &Host, count: usize) {
