@@ -1,5 +1,7 @@
 //! The API's event feed, which merges local events from the worker with swarm events from the managers.
 
+use std::sync::Arc;
+
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{EventActor, EventMessage, Timestamp};
@@ -22,16 +24,17 @@ pub(super) async fn event_feed(
     let read_error = |error: &dyn std::error::Error| ApiError::system(format!("failed to read past events: {error}"));
     let local = worker.events();
     let swarm = bus.subscribe().map_err(|error| read_error(&error))?;
-    let (mut past, swarm) = match since {
+    let (past, swarm) = match since {
         None => (Vec::new(), swarm.live),
         Some(since) => {
             let since_nanos = i64::try_from(since.unix_nanos()).unwrap_or(i64::MIN);
             let read = spawn_blocking(move || swarm.since(since_nanos)).await;
-            read.map_err(|error| read_error(&error))?.map_err(|error| read_error(&error))?
+            let (mut past, live) = read.map_err(|error| read_error(&error))?.map_err(|error| read_error(&error))?;
+            past.extend(local.past.into_iter().map(Arc::unwrap_or_clone).map(local_message));
+            past.indirect_sort_by_key(|event| event.time_nano);
+            (past, live)
         }
     };
-    past.extend(local.past.into_iter().map(local_message));
-    past.indirect_sort_by_key(|event| event.time_nano);
     let live = stream::select(messages(local.live, local_message), messages(swarm, |event| *event)).boxed();
     Ok(EventFeed { past, live })
 }

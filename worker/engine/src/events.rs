@@ -37,8 +37,8 @@ pub enum LocalEventKind {
 /// Past and future events, without a gap or a duplicate between them.
 #[derive(Debug)]
 pub struct LocalEventFeed {
-    /// Oldest first.
-    pub past: Vec<LocalEvent>,
+    /// Oldest first. They are shared with the history, because most subscribers do not read them.
+    pub past: Vec<Arc<LocalEvent>>,
     /// `Lagged` reports how many events a slow subscriber missed.
     pub live: broadcast::Receiver<LocalEvent>,
 }
@@ -52,7 +52,7 @@ pub struct LocalEvents {
 /// The lock keeps the history and the broadcast consistent.
 #[derive(Debug)]
 struct Shared {
-    history: VecDeque<LocalEvent>,
+    history: VecDeque<Arc<LocalEvent>>,
     live: broadcast::Sender<LocalEvent>,
 }
 
@@ -69,7 +69,7 @@ impl LocalEvents {
         if shared.history.len() == EVENT_HISTORY {
             shared.history.pop_front();
         }
-        shared.history.push_back(event.clone());
+        shared.history.push_back(Arc::new(event.clone()));
         // Sending fails only if there is no subscriber.
         let _listeners = shared.live.send(event);
     }
@@ -104,7 +104,7 @@ mod tests {
         }
         let mut feed = events.subscribe();
         assert_eq!(feed.past.len(), EVENT_HISTORY);
-        assert_eq!(feed.past[0], event(5));
+        assert_eq!(*feed.past[0], event(5));
         events.publish(event(9999));
         assert_eq!(feed.live.recv().await.unwrap(), event(9999));
     }
