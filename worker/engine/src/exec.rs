@@ -341,11 +341,12 @@ impl Execs {
         self.containers.publish(container, "exec_die", attributes);
     }
 
-    /// Marks the execs of a container that has exited as killed.
+    /// Marks the execs of a container that has exited as killed, and forgets those of removed containers.
     pub(crate) fn finish_execs(&self, container: &str) {
         for id in self.running_in(container) {
             self.finish_exec(&id, 137);
         }
+        self.lock().execs.forget(|exec| self.containers.get(&exec.view.container).is_none());
     }
 
     fn finish_exec(&self, id: &str, code: i32) {

@@ -42,6 +42,17 @@ impl<T> History<T> {
         entry
     }
 
+    /// Forgets the entries that are obsolete and not in use.
+    pub(crate) fn forget(&mut self, is_obsolete: impl Fn(&T) -> bool) {
+        self.order.retain(|key| {
+            let is_kept = self.entries.get(key).is_some_and(|entry| (self.is_in_use)(entry) || !is_obsolete(entry));
+            if !is_kept {
+                self.entries.remove(key);
+            }
+            is_kept
+        });
+    }
+
     pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut T> {
         self.entries.get_mut(key)
     }
@@ -66,5 +77,16 @@ mod tests {
         *history.renew("a").unwrap() = false;
         history.insert("e".into(), false);
         assert_eq!(keys(&history), "ae");
+    }
+
+    #[test]
+    fn forgotten_entries_make_room() {
+        let mut history = History::new(3, |number: &u8| *number == 1);
+        for number in 1..=3 {
+            history.insert(number.to_string(), number);
+        }
+        history.forget(|number| *number != 2);
+        history.insert("4".into(), 4);
+        assert_eq!(history.iter().map(|(_, number)| *number).collect::<Vec<_>>(), [1, 2, 4]);
     }
 }
