@@ -32,7 +32,7 @@ pub struct ManagerConfig {
     pub plugins: Plugins,
     /// Shares the listen address with gRPC.
     pub other_protocol: Option<OtherProtocol>,
-    /// The driver's thread calls it when it runs out of work, so that its unused memory can be released.
+    /// The manager's own threads call it when they run out of work, so that their unused memory can be released.
     pub on_idle: fn(),
 }
 

@@ -73,7 +73,8 @@ impl GrpcServer {
         config: &ManagerConfig,
         stop: CancellationToken,
     ) -> std::io::Result<Self> {
-        let (rejections, peers) = (Arc::new(RejectionLog::default()), PeerRuntime::start()?);
+        let rejections = Arc::new(RejectionLog::default());
+        let peers = PeerRuntime::start(config.on_idle)?;
         let (listener, connections) =
             Listener::new(listener, config, (Arc::clone(&rejections), peers.handle()), stop.clone());
         let listening = shoal_spawn::spawn(listener.run());

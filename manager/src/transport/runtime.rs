@@ -12,9 +12,10 @@ use crate::priority;
 pub(crate) struct PeerRuntime(Option<Runtime>);
 
 impl PeerRuntime {
-    pub(crate) fn start() -> io::Result<Self> {
+    /// The thread calls `on_idle` when it runs out of work.
+    pub(crate) fn start(on_idle: fn()) -> io::Result<Self> {
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(1).thread_name("shoal-peers").on_thread_start(priority::raise);
+        builder.worker_threads(1).thread_name("shoal-peers").on_thread_start(priority::raise).on_thread_park(on_idle);
         let runtime = builder.enable_all().build()?;
         Ok(Self(Some(runtime)))
     }
