@@ -10,7 +10,7 @@ use std::io;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::allocator::release_unused_memory;
-use crate::limits::{REQUEST_THREADS_MAX, RUNTIME_THREADS_MAX};
+use crate::limits::{BLOCKING_THREAD_IDLE_MAX, REQUEST_THREADS_MAX, RUNTIME_THREADS_MAX};
 
 /// A panic on a thread with this name does not abort the daemon.
 pub(crate) const REQUEST_THREAD_NAME: &str = "api";
@@ -35,6 +35,7 @@ fn builder(threads_max: usize) -> Builder {
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(threads_max);
     let mut builder = Builder::new_multi_thread();
     builder.enable_all().worker_threads(threads).on_thread_park(release_unused_memory);
+    builder.thread_keep_alive(BLOCKING_THREAD_IDLE_MAX);
     builder
 }
 
