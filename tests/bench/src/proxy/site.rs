@@ -22,7 +22,8 @@ pub(super) fn start(hosts: usize) -> Swarm {
     shell(
         &swarm,
         0,
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout - -out - >tls.pem",
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
+         -addext subjectAltName=DNS:localhost -keyout - -out - >tls.pem",
     );
     write(&swarm, "site/nginx.conf", &SERVER.replace("BODY", &"x".repeat(1000)));
     let directory = swarm.directory().display();
