@@ -112,7 +112,7 @@ pub const REQUEST_THREADS_MAX: usize = 4;
 pub const MEMORY_RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long an idle thread of a blocking pool waits for work. Such a thread returns its empty pages only when it exits.
-/// Tokio wakes the threads in turn, so with its default of 10 s, a single health check keeps all of them alive.
+/// Tokio wakes the threads in turn, so with its default of 10 s, one short job a second keeps ten of them alive.
 pub const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_millis(500);
 
 /// The oldest supported kernel. RHEL 9's 5.14 has the features of 5.15 that Shoal uses.
