@@ -7,7 +7,7 @@ use std::time::Instant;
 use shoal_engine::{ContainerRecord, MountPoint, Owner};
 use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, SnapshotOptions, Timestamp, Tree, VolumeFault};
 use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
-use shoal_volume::{Volumes, directory_identity};
+use shoal_volume::Volumes;
 
 use super::copies::{Copies, LockedDirectory, Manifest, at};
 use super::job::Job;
@@ -167,7 +167,7 @@ pub(super) fn check_identities(job: &Job) -> Result<(), StepError> {
 fn identify(job: &Job, tree: &Tree) -> Result<Option<DataIdentity>, StepError> {
     match tree {
         Tree::Volume(name) => Ok(job.host.copies.volumes.identify(name)?),
-        Tree::Directory { path, .. } => directory_identity(Path::new(path)).map(Some).map_err(at(Path::new(path))),
+        Tree::Directory { path, .. } => Ok(Some(job.host.copies.volumes.identify_directory(Path::new(path))?)),
     }
 }
 

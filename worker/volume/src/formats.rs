@@ -9,6 +9,7 @@ use super::store::VolumeMetadata;
 fn volume_records() {
     Json.check_samples::<VolumeMetadata>("volume-record");
     Json.check_samples::<super::PluginVolume>("plugin-volume-record");
+    Json.check_samples::<super::host_directories::Directory>("host-directory");
     let host = Host::unpack("v1/manager.tar.gz");
     for file in host.files("data/volumes/*/volume.json") {
         Json.round_trip::<VolumeMetadata>(&file);

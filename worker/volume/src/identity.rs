@@ -1,18 +1,18 @@
 //! Ties a volume's identity to the directory that holds its data.
 //!
 //! The identity is the volume's creation time, as long as `_data` is the directory that `volume.json` describes. Any other
-//! directory there, such as an unmounted disk's mount point, has its own birth time as its identity. Nothing is written
-//! into the data, because programs such as PostgreSQL refuse a new directory that is not empty.
+//! directory there, such as an unmounted disk's mount point, is identified as a directory of the host. Nothing is
+//! written into the data, because programs such as PostgreSQL refuse a new directory that is not empty.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{DataIdentities, DataIdentity, VolumeReport, VolumeStorage};
 
+use super::host_directories::Directory;
 use super::store::{DATA, METADATA_FILE, VolumeMetadata, read_metadata};
 use super::{VolumeError, Volumes};
 
@@ -30,12 +30,6 @@ impl DataDirectory {
     fn is_copy_of(self, earlier: Self) -> bool {
         self.store != earlier.store && !self.is_mount_point && !earlier.is_mount_point
     }
-}
-
-/// Returns a directory's birth time in nanoseconds since 1970, or zero if its file system does not record that.
-pub fn directory_identity(path: &Path) -> io::Result<DataIdentity> {
-    let born = path.metadata()?.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Ok(DataIdentity(born.unwrap_or_default().as_nanos() as i64))
 }
 
 impl Volumes {
@@ -72,7 +66,7 @@ impl Volumes {
         match (VolumeStorage::from_options(&options), options.get("device")) {
             (VolumeStorage::DataRoot, _) => self.read_stored_identity(name).map(Some),
             (VolumeStorage::Host, Some(path)) if !path.starts_with("/dev/") => {
-                directory_identity(Path::new(path)).map(Some).map_err(|error| VolumeError::file("read", path, error))
+                self.identify_directory(Path::new(path)).map(Some)
             }
             (VolumeStorage::Host | VolumeStorage::Anywhere, _) => Ok(None),
         }
@@ -88,7 +82,11 @@ impl Volumes {
             return self.adopt_data_directory(name, &directory);
         }
         let is_original = metadata.data_directory.is_some_and(|known| known.identity == found.identity);
-        Ok(if is_original { DataIdentity(metadata.created_at.0) } else { found.identity })
+        if is_original {
+            Ok(DataIdentity(metadata.created_at.0))
+        } else {
+            self.identify_directory(&directory.join(DATA))
+        }
     }
 
     /// Records the present data directory as the volume's own.
@@ -111,8 +109,8 @@ impl Volumes {
         let data = directory.join(DATA);
         let describe = || {
             Ok(DataDirectory {
-                identity: directory_identity(&data)?,
-                store: directory_identity(self.root())?,
+                identity: Directory::examine(&data)?.born,
+                store: Directory::examine(self.root())?.born,
                 is_mount_point: data.metadata()?.dev() != directory.metadata()?.dev(),
             })
         };
@@ -147,8 +145,8 @@ mod tests {
         let volumes = Volumes::open(root).unwrap();
         let data = volumes.create("db", &Labels::new(), DriverOptions::default()).unwrap().mountpoint;
         let identity = volumes.identify("db").unwrap().unwrap();
-        let is_later = || directory_identity(tempfile::tempdir().unwrap().path()).unwrap();
-        while is_later() <= directory_identity(&data).unwrap() {}
+        let born = |path: &Path| Directory::examine(path).unwrap().born;
+        while born(tempfile::tempdir().unwrap().path()) <= born(&data) {}
         (volumes, identity)
     }
 

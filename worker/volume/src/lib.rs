@@ -11,6 +11,7 @@ mod copy;
 mod error;
 mod file_system;
 mod first_data;
+mod host_directories;
 mod hung_mounts;
 mod identity;
 mod limits;
@@ -27,7 +28,6 @@ mod store;
 
 pub use error::VolumeError;
 pub use first_data::FirstData;
-pub use identity::directory_identity;
 pub use mounts::MountSpec;
 pub use moves::{VolumeDefinition, VolumeLock};
 pub use options::DriverOptions;
