@@ -144,7 +144,13 @@ fn a_directory_that_has_lost_its_mount_begins_no_series() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let manager = &swarm.hosts[0];
     let disk = manager.log().with_file_name("disk").display().to_string();
-    run_ok("sh", &["-c", "mkdir $0 && mount -t tmpfs none $0", &disk]);
+    // The mount gets the same birth time as its mount point, which is the hardest case to notice.
+    let mount = r#"for attempt in $(seq 100); do
+        mkdir $0 $0.source || exit
+        [ "$(stat -c %w $0)" = "$(stat -c %w $0.source)" ] && exec mount --bind $0.source $0
+        rmdir $0 $0.source
+    done; exit 1"#;
+    run_ok("sh", &["-c", mount, &disk]);
     start(&swarm, &format!("--mount type=bind,src={disk},dst=/files -l shoal.snapshot.binds=/files"));
     swarm.cli_ok("service update -d --mount-rm /data app");
     assert_has(&manager.shoal_line("backup create app").err, "a restore would be refused");
