@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The newest format version that this build reads and writes. It reads every earlier version too.
-pub const FORMAT_VERSION: u32 = 16;
+pub const FORMAT_VERSION: u32 = 17;
 
 /// A format version that a node supports, or that some data requires of its readers.
 ///
@@ -50,6 +50,8 @@ impl FormatVersion {
     pub const V15: Self = Self(15);
     /// The first version with the middleware of routes, paused hosts, DNS providers and access logs on disk.
     pub const V16: Self = Self(16);
+    /// The first version with Compose's life cycle and releases, and with edits of the files in a stack's volumes.
+    pub const V17: Self = Self(17);
     /// The version of this build.
     pub const CURRENT: Self = Self(FORMAT_VERSION);
 

@@ -77,6 +77,7 @@ impl ReleaseFlags {
                 keep_secrets: self.keep_secrets,
                 keep_failed: self.keeps_failed,
                 recreate: self.recreate.clone(),
+                compose: false,
                 monitor: self.monitor().0.unsigned_abs(),
                 timeout: self.timeout.map_or(0, |time| time.0.unsigned_abs()),
             });

@@ -27,7 +27,7 @@ pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
 
 #[must_use]
 pub fn one_off(spec: OneOffSpec) -> OneOff {
-    let OneOffSpec { image, command, args, user, dir, env, privileged, tty, open_stdin } = spec;
+    let OneOffSpec { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes: _ } = spec;
     OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin }
 }
 

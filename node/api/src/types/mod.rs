@@ -52,6 +52,7 @@ mod timestamp;
 mod usage;
 mod usage_history;
 mod volume;
+mod volume_files;
 mod volume_records;
 
 pub use access::{AuditEntry, AuditLog, AuditResult, LoginRequest, User, UserCredentials};
@@ -149,6 +150,9 @@ pub use volume::{
     AccessMode, CapacityRange, ClusterVolume, ClusterVolumeInfo, ClusterVolumeSpec, MountVolume, NodeCsiInfo,
     PublishStatus, Topology, TopologyRequirement, Volume, VolumeCreateRequest, VolumeListResponse, VolumeScope,
     VolumeSecret, VolumeSharing, VolumeUpdateRequest, VolumeUsage,
+};
+pub use volume_files::{
+    FileEdit, FileEdits, FileKind, FileStatRequest, FileStatResponse, FileState, HostPath, NodeHostPaths,
 };
 pub use volume_records::{VolumeForgetResponse, VolumeRecord};
 

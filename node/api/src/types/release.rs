@@ -54,6 +54,10 @@ pub struct ReleaseOptions {
     /// The services whose tasks are replaced even if they are unchanged. A rollback cannot have any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recreate: Vec<String>,
+    /// Releases as `docker compose up --detach` does: removes the orphans first, succeeds once the changed services'
+    /// containers have started, and never reverts. It cannot be combined with `atomic`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compose: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -81,6 +85,9 @@ pub struct OneOffSpec {
     #[serde(rename = "TTY")]
     pub tty: bool,
     pub open_stdin: bool,
+    /// The task gets new anonymous volumes in place of those with the label `shoal.anonymous`. They are deleted with it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fresh_volumes: bool,
 }
 
 /// One change of a stack. It never has the value of a secret, a config or an environment variable.

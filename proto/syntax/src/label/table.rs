@@ -45,6 +45,8 @@ table! {
     /// Keeps the service on one node, with the others that have this label and share its volumes, host paths or
     /// namespaces. `shoal up` sets it for a service with state. Use `false` for a shared file system.
     HOME = "shoal.home", [Service], User, Allowed, 13/1, Boolean;
+    /// The stack's services that have a home and the same value share that home, even without common data.
+    HOME_GROUP = "shoal.home.group", [Service], User, Allowed, 17/1, Text("a name");
     /// Moves running tasks to spread them evenly. Default: the swarm's label.
     REBALANCE = "shoal.rebalance", [Service, Swarm], User, Allowed, 1/1, Boolean;
     /// Delays replacing the tasks of a node that is down. Only for replicated services that are not at-most-one.
@@ -257,18 +259,25 @@ table! {
     CONFINED = "shoal.confined", [Service], Shoal, Allowed, 1/10, Text("`true`, and the allowed volumes");
     /// On a volume that stands for an anonymous one. It takes over the anonymous volume of the task before.
     ANONYMOUS = "shoal.anonymous", [Volume], Shoal, Allowed, 13/13, Boolean;
+    /// On a service to which `shoal compose` has sent files: the directory that they came from.
+    CHECKOUT = "shoal.checkout", [Service], Shoal, Allowed, 1/1, Text("a digest");
     /// On a job that had completed before `migrate start` moved it. It stays stopped until its task spec changes.
     COMPLETED = "shoal.completed", [Service], Shoal, Allowed, 1/1, Boolean;
+    /// On the containers of `shoal compose`, which have Compose's life cycle. While the value stays the same, a task
+    /// keeps the files and the host name of the task before.
+    COMPOSE_CONTAINER = "shoal.compose.container", [Container], Shoal, Allowed, 17/17, Text("a digest");
     /// On a swarm that `swarm create` has made, so that a second run recognizes it.
     CREATED_WITH = "shoal.created-with", [Swarm], Shoal, Refused, 1/1, List("host names");
     /// On a network that `shoal up` has created: the optional settings that came from the file.
     DECLARED = "shoal.declared", [Network], Shoal, Allowed, 1/1, Text("their names");
     /// On a volume, which gets that image's files when it is created.
     FILL_FROM = "shoal.fill-from", [Volume], Shoal, Allowed, 13/13, Text("an image");
-    /// On a service that mounts paths of its project's directory: the node that has them.
+    /// On a service that mounts host paths or paths of its project's directory: the node that has them.
     HOME_PATHS_ON = "shoal.home.paths-on", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
     /// On a service that uses its host: the node that becomes its home if no node has its data.
     HOME_PREFER = "shoal.home.prefer", [Service], Shoal, Allowed, 13/1, Text("a node's ID");
+    /// On a service whose `shoal.home.paths-on` names the node on which `up` has found these paths.
+    HOST_PATHS = "shoal.host-paths", [Service], Shoal, Allowed, 1/1, Text("a JSON array");
     /// On a task's container: the tasks whose namespaces it has joined.
     JOINED_TASKS = "shoal.joined-tasks", [Container], Shoal, Refused, 1/1, List("`SERVICE=TASK`");
     /// On a node that is about to reboot. Its tasks without local data move away, and the others wait for it.
@@ -281,6 +290,8 @@ table! {
     PRE_START = "shoal.pre-start", [Service], Shoal, Allowed, 1/1, Text("a digest");
     /// On a node that `node reboot` has yet to finish.
     REBOOT_FROM = "shoal.reboot-from", [Node], Shoal, Refused, 1/1, Text("its boot ID before the reboot");
+    /// On a service to which `shoal compose` has sent files: the project's path for each mount that is an immutable copy.
+    SENT_PATHS = "shoal.sent-paths", [Service], Shoal, Allowed, 1/1, Text("a JSON object, by target");
     /// On a service that `migrate` has moved: the nodes that have its data.
     SLOTS_ON = "shoal.slots-on", [Service], Shoal, Allowed, 16/1, List("`SLOT=NODE_ID`");
     /// On a node that `swarm create` or `node add` has set up.
