@@ -2,12 +2,7 @@
 //! Invalid combinations of flags are reported by the command as a `FlagError`.
 
 pub(crate) mod attachment;
-pub(crate) mod capability;
-pub(crate) mod csv;
-pub(crate) mod duration;
-pub(crate) mod enum_value;
 pub(crate) mod external_ca;
-pub(crate) mod host_entry;
 pub(crate) mod listing_flags;
 pub(crate) mod log_flags;
 pub(crate) mod mount;
@@ -16,12 +11,11 @@ pub(crate) mod pair;
 pub(crate) mod pem;
 pub(crate) mod placement;
 pub(crate) mod port_mapping;
-pub(crate) mod publish;
-pub(crate) mod quantity;
-pub(crate) mod shell_split;
 pub(crate) mod subnets;
 pub(crate) mod timestamp;
-pub(crate) mod ulimit;
 
 pub(crate) use listing_flags::ListFlags;
 pub(crate) use log_flags::LogFlags;
+pub(crate) use shoal_values::{
+    capability, csv, duration, enum_value, host_entry, publish, quantity, shell_split, ulimit,
+};

@@ -35,7 +35,7 @@ pub(crate) use create::CreateArgs;
 pub(crate) use exec::exec_in_task;
 pub(crate) use failure_logs::print_task_tail;
 pub(crate) use flags::{HealthFlags, RegistryFlags};
-pub(crate) use host_access::{check_host_access, merge_devices, set_privileged_and_shm_size};
+pub(crate) use host_access::check_host_access;
 pub(crate) use list::list_services;
 pub(crate) use logs::print_logs;
 pub(crate) use progress::is_stopped;

@@ -5,6 +5,7 @@ use shoal_api::types::{
     Ulimit,
 };
 use shoal_collections::{IndirectSort, SortedMap};
+use shoal_values::host_access::{merge_devices, set_privileged_and_shm_size};
 
 use super::container_file::{
     CommandFile, ContainerFile, CredentialFile, DeviceFile, HealthFile, HostsFile, LongReference, OneOrMore,
@@ -20,7 +21,6 @@ use crate::flags::host_entry::HostEntry;
 use crate::flags::pair::variable_name;
 use crate::flags::shell_split::ShellWords;
 use crate::flags::ulimit::UlimitFlag;
-use crate::service::{merge_devices, set_privileged_and_shm_size};
 
 impl ContainerFile {
     pub(super) fn into_spec(self, service: &str, scope: &Scope<'_>) -> Result<ContainerSpec, StackError> {

@@ -10,9 +10,10 @@ use shoal_api::types::{
 };
 use shoal_collections::SortedMap;
 use shoal_syntax::host_access::Device;
+use shoal_values::host_access::merge_devices;
 
 use super::flags::{ScaleFlags, SharedFlags};
-use super::host_access::{check_host_access, merge_devices};
+use super::host_access::check_host_access;
 use super::references;
 use super::watch::watch;
 use crate::error::{EXIT_SUCCESS, Error, FlagError};

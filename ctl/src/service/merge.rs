@@ -8,10 +8,10 @@ use shoal_api::types::{
 };
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_syntax::host_access::Device;
+use shoal_values::host_access::merge_devices;
 
 use super::create::{generic_resource, ulimit};
 use super::flags::ContainerFlags;
-use super::host_access::merge_devices;
 use super::spec::{container, merge};
 use crate::error::FlagError;
 use crate::flags::capability;

@@ -6,9 +6,9 @@ use shoal_api::types::{
     UpdateConfig, UpdateOrder,
 };
 use shoal_collections::SortedMap;
+use shoal_values::host_access::set_privileged_and_shm_size;
 
 use super::flags::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags, UpdateFlags};
-use super::host_access::set_privileged_and_shm_size;
 use crate::error::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::pair::to_map;

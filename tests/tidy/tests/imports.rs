@@ -80,7 +80,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "shoal-proxy",
         ],
     ),
-    ("ctl", &["shoal-api", "shoal-template", "shoal-syntax"]),
+    ("ctl/values", &["shoal-api", "shoal-syntax"]),
+    ("ctl", &["shoal-values", "shoal-api", "shoal-template", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),
@@ -94,7 +95,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that may not use the shared crates for files and tasks, because they do no I/O. Every other crate may.
-const WITHOUT_IO: &[&str] = &["collections", "proto", "proto/template", "proto/syntax", "manager/core", "worker/core"];
+const WITHOUT_IO: &[&str] = &["collections", "proto", "proto/template", "proto/syntax"];
+
+/// The sans-I/O cores, which may not use those crates either.
+const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values"];
 
 /// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];
@@ -123,7 +127,9 @@ fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
         let is_allowed = |name: &str| match name {
             "shoal-collections" => true,
-            "shoal-async-trait" | "shoal-fs" | "shoal-spawn" => !WITHOUT_IO.contains(directory),
+            "shoal-async-trait" | "shoal-fs" | "shoal-spawn" => {
+                !WITHOUT_IO.contains(directory) && !CORES.contains(directory)
+            }
             _ => allowed.contains(&name),
         };
         let ours = |name: &String| name.starts_with("shoal") && !is_allowed(name);
@@ -146,7 +152,7 @@ fn table_lists_every_workspace_member() {
 
 #[test]
 fn cores_have_no_io_dependencies() {
-    for core in ["manager/core", "worker/core"] {
+    for core in CORES {
         let wrong: Vec<String> =
             dependencies(&manifest(core)).into_iter().filter(|name| BANNED_IN_CORES.contains(&name.as_str())).collect();
         assert!(wrong.is_empty(), "{core} may not depend on {wrong:?}");

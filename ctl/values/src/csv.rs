@@ -2,7 +2,7 @@
 
 /// Errors common to all long-syntax flags. Each flag adds its own.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CsvError {
+pub enum CsvError {
     #[error("unclosed quote")]
     OpenQuote,
     #[error("invalid field '{0}' must be a key=value pair")]
@@ -14,7 +14,7 @@ pub(crate) enum CsvError {
 }
 
 /// Splits a line into fields by CSV rules.
-pub(crate) fn fields(line: &str) -> Result<Vec<String>, CsvError> {
+pub fn fields(line: &str) -> Result<Vec<String>, CsvError> {
     let mut fields = Vec::new();
     let mut rest = line;
     loop {
@@ -35,7 +35,7 @@ pub(crate) fn fields(line: &str) -> Result<Vec<String>, CsvError> {
 }
 
 /// Splits a field into its lower-case key and optional value.
-pub(crate) fn key_value(field: &str) -> (String, Option<&str>) {
+pub fn key_value(field: &str) -> (String, Option<&str>) {
     match field.split_once('=') {
         Some((key, value)) => (key.trim().to_ascii_lowercase(), Some(value)),
         None => (field.trim().to_ascii_lowercase(), None),
@@ -43,17 +43,17 @@ pub(crate) fn key_value(field: &str) -> (String, Option<&str>) {
 }
 
 /// Returns the value of a key that requires one.
-pub(crate) fn required<'a>(field: &str, value: Option<&'a str>) -> Result<&'a str, CsvError> {
+pub fn required<'a>(field: &str, value: Option<&'a str>) -> Result<&'a str, CsvError> {
     value.ok_or_else(|| CsvError::NoValue(field.to_owned()))
 }
 
 /// Parses a boolean value. A key without a value is true.
-pub(crate) fn boolean(key: &str, value: Option<&str>) -> Result<bool, CsvError> {
+pub fn boolean(key: &str, value: Option<&str>) -> Result<bool, CsvError> {
     let Some(text) = value else { return Ok(true) };
     shoal_syntax::boolean::parse(text).ok_or_else(|| invalid_value(key, text, "write true or false"))
 }
 
-pub(crate) fn invalid_value(key: &str, value: &str, expected: &'static str) -> CsvError {
+pub fn invalid_value(key: &str, value: &str, expected: &'static str) -> CsvError {
     CsvError::Value { key: key.to_owned(), value: value.to_owned(), expected }
 }
 

@@ -5,10 +5,10 @@ use serde_json::Value;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}", choices(.0))]
-pub(crate) struct EnumValueError(serde_json::Error);
+pub struct EnumValueError(serde_json::Error);
 
 /// Parses a value of an API enum. The error lists the valid values.
-pub(crate) fn parse_enum<T: DeserializeOwned>(text: &str) -> Result<T, EnumValueError> {
+pub fn parse_enum<T: DeserializeOwned>(text: &str) -> Result<T, EnumValueError> {
     serde_json::from_value(Value::String(text.to_owned())).map_err(EnumValueError)
 }
 

@@ -3,10 +3,10 @@
 use shoal_collections::SortedSet;
 
 /// A set of normalized capability names.
-pub(crate) type Capabilities = SortedSet<String>;
+pub type Capabilities = SortedSet<String>;
 
 /// Converts names to upper case with a `CAP_` prefix. `ALL` and `RESET` get no prefix.
-pub(crate) fn normalize(names: &[String]) -> Capabilities {
+pub fn normalize(names: &[String]) -> Capabilities {
     let normalize_name = |name: &String| {
         let name = name.trim().to_ascii_uppercase();
         if name == ALL || name == RESET || name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
@@ -16,7 +16,7 @@ pub(crate) fn normalize(names: &[String]) -> Capabilities {
 
 /// Returns the add and drop lists for a new service. `ALL` replaces the rest of its list, and an added capability is
 /// never dropped.
-pub(crate) fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
+pub fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let (add, mut drop) = (collapse(normalize(add)), collapse(normalize(drop)));
     drop.retain(|name| !add.contains(name));
     (add, drop)
@@ -24,7 +24,7 @@ pub(crate) fn effective(add: &[String], drop: &[String]) -> (Vec<String>, Vec<St
 
 /// Returns the add and drop lists after a service update. Adding a dropped capability only cancels the drop, and vice
 /// versa. `RESET` clears a list first.
-pub(crate) fn updated(current: (&[String], &[String]), add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
+pub fn updated(current: (&[String], &[String]), add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let (mut added, mut dropped) = (normalize(current.0), normalize(current.1));
     let (to_add, mut to_drop) = (normalize(add), normalize(drop));
     if to_add.contains(RESET) {

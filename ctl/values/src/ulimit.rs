@@ -4,14 +4,14 @@ use std::str::FromStr;
 
 /// One resource limit of a process; -1 is no limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UlimitFlag {
-    pub(crate) name: String,
-    pub(crate) soft: i64,
-    pub(crate) hard: i64,
+pub struct UlimitFlag {
+    pub name: String,
+    pub soft: i64,
+    pub hard: i64,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UlimitError {
+pub enum UlimitError {
     #[error("invalid ulimit argument: {0}: write name=soft[:hard], for example nofile=1024:2048")]
     Form(String),
     #[error("too many limit value arguments - {0}, can only have up to two, `soft[:hard]`")]

@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 /// A line for the container's hosts file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HostEntry {
-    pub(crate) name: String,
-    pub(crate) address: String,
+pub struct HostEntry {
+    pub name: String,
+    pub address: String,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HostEntryError {
+pub enum HostEntryError {
     #[error("bad format for add-host: {0:?}: write name:address, for example db:10.0.0.5")]
     Form(String),
     #[error("invalid IP address in add-host: {0:?}")]
@@ -24,7 +24,7 @@ pub(crate) enum HostEntryError {
 
 impl HostEntry {
     /// Formats the entry as a line of the hosts file.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         format!("{} {}", self.address, self.name)
     }
 }
@@ -44,7 +44,7 @@ impl FromStr for HostEntry {
 }
 
 /// Parses an IP address. An IPv6 address may be in brackets.
-pub(crate) fn ip_address(text: &str) -> Result<String, HostEntryError> {
+pub fn ip_address(text: &str) -> Result<String, HostEntryError> {
     let bare = text.trim().trim_start_matches('[').trim_end_matches(']');
     match bare.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
@@ -53,7 +53,7 @@ pub(crate) fn ip_address(text: &str) -> Result<String, HostEntryError> {
 }
 
 /// Parses a DNS search domain. A single dot means no search domain.
-pub(crate) fn search_domain(text: &str) -> Result<String, HostEntryError> {
+pub fn search_domain(text: &str) -> Result<String, HostEntryError> {
     let text = text.trim();
     let label = |label: &str| {
         !label.is_empty()

@@ -11,10 +11,10 @@ use super::enum_value::parse_enum;
 
 /// The ports that one flag publishes. A range produces several.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct PublishedPorts(pub(crate) Vec<PortConfig>);
+pub struct PublishedPorts(pub Vec<PortConfig>);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PublishError {
+pub enum PublishError {
     #[error(transparent)]
     Csv(#[from] CsvError),
     #[error("invalid field: {0}: write key=value")]
@@ -130,7 +130,7 @@ fn protocol(text: &str) -> Result<PortProtocol, PublishError> {
 }
 
 /// Parses `PORT` or `FIRST-LAST`. `side` names it in the error.
-pub(crate) fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
+pub fn range(side: &'static str, text: &str) -> Result<std::ops::RangeInclusive<u16>, PublishError> {
     let (start, end) = text.split_once('-').unwrap_or((text, text));
     match (start.parse(), end.parse()) {
         (Ok(start), Ok(end)) if 0 < start && start <= end => Ok(start..=end),

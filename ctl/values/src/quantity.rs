@@ -6,18 +6,18 @@ use shoal_syntax::size::{self, SizeError};
 
 /// An amount of memory in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bytes(pub(crate) i64);
+pub struct Bytes(pub i64);
 
 /// An amount of swap in bytes; -1 is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SwapBytes(pub(crate) i64);
+pub struct SwapBytes(pub i64);
 
 /// An amount of CPU in billionths of one CPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NanoCpus(pub(crate) i64);
+pub struct NanoCpus(pub i64);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum QuantityError {
+pub enum QuantityError {
     #[error("invalid size: '{0}': write for example 64M")]
     Bytes(String),
     #[error("invalid suffix: '{0}': write a number and b, k, m, g, t or p, for example 64M")]

@@ -8,11 +8,11 @@ use shoal_syntax::duration::{DurationError, parse_nanos};
 
 /// A signed duration in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Nanoseconds(pub(crate) i64);
+pub struct Nanoseconds(pub i64);
 
 /// A non-negative duration in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PositiveNanoseconds(pub(crate) i64);
+pub struct PositiveNanoseconds(pub i64);
 
 impl FromStr for Nanoseconds {
     type Err = DurationError;

@@ -4,10 +4,10 @@ use std::str::FromStr;
 
 /// The words of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ShellWords(pub(crate) Vec<String>);
+pub struct ShellWords(pub Vec<String>);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ShellWordsError {
+pub enum ShellWordsError {
     #[error("EOF found when expecting closing quote")]
     OpenQuote,
     #[error("EOF found after escape character")]
