@@ -6,7 +6,6 @@
 
 pub(crate) mod daemon_text;
 mod flag;
-mod stack;
 mod template;
 mod transport;
 
@@ -21,7 +20,7 @@ use shoal_syntax::reason::ErrorCode;
 use crate::escape;
 use daemon_text::{command_code, image_hint, swarm_hint};
 pub(crate) use flag::{FlagError, PairError, SubnetError};
-pub(crate) use stack::{StackError, VariableError, YamlError};
+pub(crate) use shoal_compose::StackError;
 pub(crate) use template::TemplateError;
 pub(crate) use transport::{AddressOrigin, FrameError, HostError};
 

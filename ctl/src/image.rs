@@ -11,7 +11,6 @@ mod progress;
 mod publish;
 
 pub(crate) use build::build_for_stack;
-pub(crate) use build_context::is_url;
 pub(crate) use command::{BuilderCommand, ImageCommand, ImageRemoveArgs, ImageShortcut};
 pub(crate) use fetch::{LoadArgs, PullArgs, pull_image};
 pub(crate) use list::ImageListArgs;

@@ -57,11 +57,6 @@ pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
 
 /// The maximum size of a passphrase file, and of a passphrase or unlock key on standard input. Either is one line.
 pub(crate) const KEY_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of keys and values in a stack file once its aliases are expanded, which stops alias bombs. A
-/// service has about a hundred.
-pub(crate) const STACK_NODES_MAX: usize = 250_000;
-/// The maximum nesting depth of a stack file. The schema needs eight levels.
-pub(crate) const STACK_DEPTH_MAX: usize = 64;
 /// The maximum number of `include` and `extends` references that are resolved for one stack.
 pub(crate) const STACK_REFERENCES_MAX: usize = 10_000;
 /// The alternatives of a rule, and the middlewares of a router, that `route import` reads. Both can grow exponentially.

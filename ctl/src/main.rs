@@ -8,7 +8,6 @@ mod archive;
 mod audit;
 mod backup;
 mod command;
-mod compose;
 mod container;
 mod doctor;
 mod dry_run;

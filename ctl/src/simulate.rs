@@ -10,8 +10,8 @@ use clap::Args;
 use shoal_api::types::{
     NetworkCreateRequest, ServiceSpec, SimulatedNode, SimulatedPhase, Simulation, SimulationRequest,
 };
+use shoal_compose::{Dialect, StackService};
 
-use crate::compose::{Dialect, StackService};
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError};
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use shoal_collections::{SortedMap, SortedSet};
+pub(crate) use shoal_compose::variable_name;
 
 use crate::error::{Error, PairError};
 use crate::input;
@@ -73,11 +74,6 @@ pub(crate) fn to_filters(filters: &[Filter]) -> Filters {
         all.entry(pair.key.clone()).or_default().insert(pair.value.clone(), true);
     }
     all
-}
-
-/// Returns the part of a variable before the `=`.
-pub(crate) fn variable_name(variable: &str) -> &str {
-    variable.split_once('=').map_or(variable, |(name, _)| name)
 }
 
 /// Builds the environment from `--env-file` and `--env`, with files first and in the order given. If a name is

@@ -11,6 +11,7 @@ use clap::Args;
 use serde_json::json;
 use shoal_api::types::ProgressMessage;
 use shoal_collections::SortedMap;
+use shoal_compose::Build;
 use shoal_syntax::human::byte_size;
 
 use super::build_context::Context;
@@ -18,7 +19,6 @@ use super::build_session::Session;
 use super::progress::{failure, show};
 use super::publish;
 use crate::archive::upload;
-use crate::compose::Build;
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::escape;
 use crate::flags::csv::{CsvError, fields, invalid_value, key_value, required};

@@ -121,10 +121,9 @@ impl Context {
     }
 }
 
-/// Recognizes `SCHEME://` and Git's `USER@HOST:PATH`.
-pub(crate) fn is_url(location: &str) -> bool {
-    let Some((start, rest)) = location.split_once(':') else { return false };
-    !start.contains('/') && (rest.starts_with("//") || start.contains('@')) && !Path::new(location).exists()
+/// Recognizes a URL, unless a local directory has that name.
+pub(super) fn is_url(location: &str) -> bool {
+    shoal_compose::is_url(location) && !Path::new(location).exists()
 }
 
 fn matcher(rules: Option<&str>) -> Result<Matcher, Error> {

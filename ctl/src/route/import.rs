@@ -9,6 +9,7 @@ mod overlap;
 mod router;
 mod rule;
 
+use shoal_compose::{self as compose, STACK_LABEL};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -19,7 +20,6 @@ use shoal_syntax::label::{ROUTE, ROUTE_BASIC_AUTH};
 use self::config::{Config, Service, Settings};
 use self::middleware::Route;
 use self::router::Router;
-use crate::compose::{self, STACK_LABEL};
 use crate::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;

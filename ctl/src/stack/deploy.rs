@@ -5,6 +5,7 @@ use std::pin::pin;
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::Revision;
+use shoal_compose::{Dialect, Stack};
 use shoal_syntax::reason::ErrorCode;
 
 use super::images::{self, ImageFlags};
@@ -15,7 +16,6 @@ use super::release::{self, ReleaseFlags, revisions_path};
 use super::select::{self, Names};
 use super::state::State;
 use super::{networks, one_by_one, request, wait};
-use crate::compose::{Dialect, Stack};
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::follow::Follow;
 use crate::limits::CONCURRENT_WATCHES_MAX;

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{NodeVolume, SwarmVolumes, VolumeRecord};
 use shoal_collections::SortedSet;
+use shoal_compose::{STACK_LABEL, service_name, texts};
 use shoal_syntax::label::{ANONYMOUS, FILL_FROM};
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +15,6 @@ use super::members::stack_services;
 use super::project::ProjectFlags;
 use super::remove::{RemoveArgs, remove};
 use super::wait::check_timeout;
-use crate::compose::{STACK_LABEL, service_name, texts};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{POLL_INTERVAL, VOLUME_RELEASE_WAIT};
 use crate::output::console::{note, print_line};

@@ -1,17 +1,24 @@
 //! Reads stack files, and the files that they name in `include` and `extends`.
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_compose::{self as compose, Base, Dialect, Expansion, Lookup, STACK_DEPTH_MAX, TagPath, take, texts};
 
-use crate::compose::{self, Dialect, Expansion, Lookup, TagPath, take, texts};
 use crate::error::{Error, StackError};
 use crate::input;
-use crate::limits::{SPEC_BYTES_MAX, STACK_DEPTH_MAX, STACK_REFERENCES_MAX};
+use crate::limits::{SPEC_BYTES_MAX, STACK_REFERENCES_MAX};
 use crate::output::console::note;
 
 pub(super) type Variables = SortedMap<String, String>;
+
+/// Returns the base for the paths of a file in this directory.
+pub(super) fn base(directory: &Path) -> Base<'_> {
+    static HOME: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::var_os("HOME").map(PathBuf::from));
+    Base { directory, home: HOME.as_deref() }
+}
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -135,7 +142,7 @@ impl Reader {
             let mut included = self.merged(&files, &directory, Some(&variables))?;
             self.open.pop();
             self.expansion.count_copy(&included).map_err(in_file(source.file))?;
-            compose::make_absolute(&mut included, &directory);
+            compose::make_absolute(&mut included, base(&directory));
             if self.dialect == Dialect::Project {
                 self.complete_environments(&mut included, &variables).map_err(in_file(first))?;
                 source.tags.iter().for_each(|path| compose::cut(&mut included, path));
@@ -165,14 +172,14 @@ impl Reader {
         for (_, service) in compose::services(document) {
             let mut labels = Variables::new();
             for file in texts(&take(service, "label_file")) {
-                self.env_file(&compose::path(directory, &file), &mut labels, &|_| None)?;
+                self.env_file(&base(directory).resolve(&file), &mut labels, &|_| None)?;
             }
             if !labels.is_empty() {
                 *service = compose::merge_projects(json!({"labels": labels}), service.take());
             }
             for option in service.get_mut("security_opt").and_then(Value::as_array_mut).into_iter().flatten() {
                 if let Some(file) = option.as_str().and_then(compose::seccomp_file) {
-                    let file = compose::path(directory, file);
+                    let file = base(directory).resolve(file);
                     let (profile, _) = input::read_commented_text(&file, SPEC_BYTES_MAX)?;
                     let invalid = |error| StackError::at("invalid seccomp profile", error);
                     let profile: Value = serde_json::from_str(&profile).map_err(invalid).map_err(in_file(&file))?;
@@ -202,7 +209,7 @@ impl Reader {
             Some(file) => {
                 let directory = file.with_file_name("");
                 let (mut other, tags) = self.document(&file, Some(source.variables))?;
-                compose::make_absolute(&mut other, &directory);
+                compose::make_absolute(&mut other, base(&directory));
                 self.extended(&other, &base_name, Source { file: &file, directory: &directory, tags: &tags, ..source })?
             }
             None => self.extended(document, &base_name, source)?,
@@ -247,7 +254,7 @@ impl Source<'_> {
             if text.contains("://") {
                 return Err(self.error(text, "only local files can be read: download it first"));
             }
-            let path = compose::path(self.directory, text);
+            let path = base(self.directory).resolve(text);
             let canonical = match path.parent().zip(path.file_name()) {
                 Some((parent, name)) => parent.canonicalize().map(|parent| parent.join(name)),
                 None => path.canonicalize(),

@@ -4,16 +4,17 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_compose::{Build, IMAGE_LABEL, Pull, Stack, StackService, service_name};
 use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use super::request::{read_data, with_values};
-use crate::compose::{Build, IMAGE_LABEL, Pull, Stack, StackService, service_name};
 use crate::error::Error;
 use crate::image::build_for_stack;
 use crate::input;
@@ -27,7 +28,7 @@ use crate::transport::{Client, registry_auth};
 pub(super) struct ImageFlags {
     /// When to ask registries: "always", the default; only for "missing" images, which are neither deployed nor on the
     /// manager; or "never"
-    #[arg(long, value_name = "string", conflicts_with = "resolve_image")]
+    #[arg(long, value_name = "string", value_parser = pull_policy(), conflicts_with = "resolve_image")]
     pull: Option<Pull>,
     /// Query the registry to resolve image digest and supported platforms ("always", "changed", "never")
     #[arg(long, value_name = "string", default_value = "always")]
@@ -35,6 +36,14 @@ pub(super) struct ImageFlags {
     /// Send registry authentication details to Swarm agents
     #[arg(long)]
     with_registry_auth: bool,
+}
+
+fn pull_policy() -> impl TypedValueParser<Value = Pull> {
+    PossibleValuesParser::new(["always", "missing", "never"]).map(|word| match word.as_str() {
+        "missing" => Pull::Missing,
+        "never" => Pull::Never,
+        _ => Pull::Always,
+    })
 }
 
 /// When to query registries for an image's current digest.

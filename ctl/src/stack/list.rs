@@ -3,10 +3,10 @@
 use clap::Args;
 use shoal_api::types::{Service, Task};
 use shoal_collections::{IndirectSort, SortedMap};
+use shoal_compose::STACK_LABEL;
 
 use super::members::stack_filters;
 use super::name::name;
-use crate::compose::STACK_LABEL;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::output::console::{note, print_formatted};

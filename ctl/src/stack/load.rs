@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::Value;
+use shoal_compose::{self as compose, Dialect, Stack, StackContext};
 
-use super::files::{Reader, Variables};
-use crate::compose::{self, Dialect, Stack, StackContext};
+use super::files::{Reader, Variables, base};
 use crate::error::{EXIT_SUCCESS, Error, FlagError, StackError};
 use crate::output::console::{note, print};
 
@@ -46,7 +46,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     } else {
         args.files.read("stack", Dialect::Stack, false)?.0
     };
-    compose::make_absolute(&mut document, &directory);
+    compose::make_absolute(&mut document, base(&directory));
     let text = serde_saphyr::to_string(&document).map_err(|source| Error::Yaml { source: Box::new(source) })?;
     print(&text)?;
     Ok(EXIT_SUCCESS)
@@ -97,7 +97,7 @@ impl FileFlags {
         if dialect == Dialect::Project {
             reader.read_service_files(&mut document, &directory)?;
         }
-        let context = StackContext { stack: name, directory: &directory, dialect, builds };
+        let context = StackContext { stack: name, base: base(&directory), dialect, builds };
         let stack = compose::read(document.clone(), context).map_err(|source| self.error(source))?;
         if !stack.ignored.is_empty() {
             let keys: Vec<&str> = stack.ignored.iter().map(String::as_str).collect();

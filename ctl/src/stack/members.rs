@@ -3,9 +3,9 @@
 use serde::de::DeserializeOwned;
 use shoal_api::types::{NetworkResource, ReleaseRequest, Secret, Service};
 use shoal_collections::SortedMap;
+use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::ONE_OFF_OF;
 
-use crate::compose::STACK_LABEL;
 use crate::error::Error;
 use crate::transport::{Client, Filters};
 

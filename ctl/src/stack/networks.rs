@@ -7,10 +7,10 @@
 use std::net::IpAddr;
 
 use shoal_api::types::{IpamConfig, NetworkCreateRequest, NetworkResource, ReleaseRequest, StringMap};
+use shoal_compose::{Dialect, Stack};
 use shoal_syntax::label::{DECLARED, VIRTUAL_IPS};
 
 use super::members::StackObjects;
-use crate::compose::{Dialect, Stack};
 use crate::error::Error;
 use crate::output::console::note;
 

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::Value;
+use shoal_compose::{self as compose, Dialect, Stack};
 
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, environment};
-use crate::compose::{self, Dialect, Stack};
 use crate::error::Error;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;

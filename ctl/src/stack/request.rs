@@ -7,10 +7,10 @@ use shoal_api::types::{
     SecretSpec, ServiceMode, ServiceSpec,
 };
 use shoal_collections::SortedMap;
+use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
-use crate::compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
 use crate::error::{Error, FlagError};
 use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;

@@ -2,11 +2,11 @@
 
 use shoal_api::types::ServiceSpec;
 use shoal_collections::SortedSet;
+use shoal_compose::{Stack, StackService, service_name};
 use shoal_syntax::label::{self, DEPENDS_ON, Value};
 use shoal_syntax::namespaces::Namespaces;
 
 use super::members::StackObjects;
-use crate::compose::{Stack, StackService, service_name};
 use crate::error::Error;
 
 /// Full names of services.

@@ -19,10 +19,10 @@ use std::path::Path;
 
 use shoal_api::types::{Mount, MountType, ReleaseRequest, Revision};
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_compose::{Dialect, STACK_LABEL, Stack};
 
 use super::images::ImageVolumes;
 use super::members::StackObjects;
-use crate::compose::{Dialect, STACK_LABEL, Stack};
 use crate::error::Error;
 use crate::output::console::note;
 use crate::transport::Client;

@@ -8,8 +8,7 @@ use shoal_api::types::{
     self, MountType, NodeAvailability, NodeRole, NodeState, PortProtocol, PublishMode, Reachability, StringMap,
     TaskState, Timestamp, UpdateState,
 };
-
-use crate::compose::STACK_LABEL;
+use shoal_compose::STACK_LABEL;
 
 /// Encodes one line of a stream.
 pub(super) fn json_line(value: &impl Serialize) -> Bytes {

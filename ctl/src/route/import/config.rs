@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 use shoal_collections::SortedMap;
-
-use crate::compose::{map_to_list, texts};
+use shoal_compose::{map_to_list, texts};
 
 /// Keys such as `tls.certresolver`. A list of texts is joined with commas, as in labels.
 pub(super) type Settings = SortedMap<String, String>;

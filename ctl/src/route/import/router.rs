@@ -1,12 +1,12 @@
 //! Converts each router alone: its entry point, its middlewares and its service.
 
 use shoal_collections::SortedSet;
+use shoal_compose::texts;
 use shoal_syntax::label;
 
 use super::config::{Config, Definition, Settings, check_known, is_true, list, section};
 use super::middleware::{Route, is_https_redirect};
 use super::rule::{self, Term};
-use crate::compose::texts;
 use crate::limits::TRAEFIK_ITEMS_MAX;
 
 pub(super) struct Router {

@@ -3,7 +3,9 @@
 //! A matcher that Shoal lacks is read as matching more than it does. The alternatives therefore cover every request
 //! that the router can get, also when it cannot be converted.
 
-use crate::limits::{STACK_DEPTH_MAX, TRAEFIK_ITEMS_MAX};
+use shoal_compose::STACK_DEPTH_MAX;
+
+use crate::limits::TRAEFIK_ITEMS_MAX;
 
 #[derive(Clone, Debug)]
 pub(super) struct Term {

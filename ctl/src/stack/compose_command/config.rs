@@ -2,10 +2,11 @@
 
 use clap::Args;
 use serde_json::Value;
+use shoal_compose::{self as compose, Dialect};
 
-use crate::compose::{self, Dialect};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{print, print_line};
+use crate::stack::files::base;
 use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;
 use crate::stack::select;
@@ -52,7 +53,7 @@ pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Er
         let mut services = stack.services.iter().filter(|service| names.contains(&service.spec.name));
         services.try_for_each(|service| print_line(image(&service.spec)))?;
     } else if !args.quiet {
-        compose::make_absolute(&mut document, &stack.directory);
+        compose::make_absolute(&mut document, base(&stack.directory));
         if let Some(sections) = document.as_object_mut() {
             sections.shift_insert(0, "name".to_owned(), Value::String(name));
         }

@@ -1,9 +1,9 @@
 //! Finds a project's services in the swarm. It reads the files only for names that are not deployed, and for profiles.
 
 use shoal_api::types::Service;
+use shoal_compose::{select_profiles, service_name};
 use shoal_syntax::label::ONE_OFF_OF;
 
-use crate::compose::{select_profiles, service_name};
 use crate::error::Error;
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;

@@ -6,11 +6,11 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerSpec, OneOffSpec};
+use shoal_compose::Stack;
 use shoal_syntax::label::STOPPED;
 
 use super::access::ProcessFlags;
 use super::lifecycle::replace_tasks;
-use crate::compose::Stack;
 use crate::container::check_terminal;
 use crate::error::Error;
 use crate::flags::pair::environment;
@@ -55,7 +55,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     let mut stack = project.load(keys, true)?;
     stack.has_compose_defaults = true;
     let mut names = select::named(&stack, keys)?;
-    let name = crate::compose::service_name(&stack.name, &keys[0]);
+    let name = shoal_compose::service_name(&stack.name, &keys[0]);
     let known = StackObjects::fetch(client, &stack.name).await?;
     let deployed = known.service(&name).and_then(|service| service.spec.task_template.container_spec.as_ref());
     let mut spec = OneOffSpec::default();

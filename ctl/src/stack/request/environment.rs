@@ -1,9 +1,9 @@
 //! Builds a service's environment from its files, its own variables and the caller's.
 
 use shoal_collections::IndirectSort;
+use shoal_compose::{Dialect, Stack, StackService};
 
 use super::with_values;
-use crate::compose::{Dialect, Stack, StackService};
 use crate::error::Error;
 use crate::flags::pair::{environment, variable_name};
 use crate::output::console::note;

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, MountType, ServiceSpec, UpdateOrder};
+use shoal_compose::{STACK_LABEL, StackService};
 use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
 
 use super::directory::{mounts, name_for, normalize, targets, volume_label};
-use crate::compose::{STACK_LABEL, StackService};
 use crate::output::console::note;
 
 /// `written` is the service in the files, and `known` its spec in the swarm. `of_image` has the image's `VOLUME` paths, if

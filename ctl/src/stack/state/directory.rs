@@ -1,13 +1,12 @@
 //! The paths of a project, and the names of the objects that stand for them. A name depends only on the stack and on the
 //! relative path, so every checkout finds the same objects. Changing how names are made would orphan data.
 
+use shoal_compose::Stack;
 use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Mount, MountType, ServiceSpec};
 use shoal_syntax::hex;
-
-use crate::compose::Stack;
 
 /// A project's directory on this machine.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, MountType, PublishMode, ServiceSpec};
+use shoal_compose::Stack;
 use shoal_syntax::label::{AUTOSCALE, DEVICES, HOME, HOME_PATHS_ON, HOME_PREFER};
 use shoal_syntax::namespaces::{Namespaces, Owner};
 
@@ -10,7 +11,6 @@ use super::directory::{binds, mounts, normalize, overlap};
 use super::host_paths::{is_socket_or_device, is_system_path};
 use super::ports::node_with_address;
 use super::site::Site;
-use crate::compose::Stack;
 use crate::output::console::note;
 
 pub(super) fn has_home(spec: &ServiceSpec) -> bool {

@@ -9,6 +9,7 @@ use shoal_api::types::{
     SecretReference, SecretSpec, ServiceSpec, StringMap, VolumeOptions,
 };
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::FILL_FROM;
 
 use super::directory::{Directory, binds, normalize, targets};
@@ -17,7 +18,6 @@ use super::host_paths::{is_socket_or_device, is_system_path, may_hold_data};
 use super::paths::{BindReason, Decision, Decisions, Storage};
 use super::site::Site;
 use super::tree::{Layout, TOP, Tree};
-use crate::compose::STACK_LABEL;
 use crate::error::Error;
 use crate::input;
 use crate::limits::{

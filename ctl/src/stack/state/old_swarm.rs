@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use shoal_api::types::{MountType, ServiceSpec};
+use shoal_compose::{Stack, StackService};
 use shoal_syntax::label;
 
 use super::directory::{binds, mounts};
 use super::site::{HOMES_VERSION, Site};
-use crate::compose::{Stack, StackService};
 use crate::error::Error;
 use crate::output::console::note;
 

@@ -1,0 +1,94 @@
+//! Reads a service's `build` key.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::file::truth;
+use super::merge::long_build;
+use super::schema::BUILD;
+use super::scope::Scope;
+use super::{DataSource, decode_at, shape};
+use crate::error::StackError;
+use crate::paths::is_url;
+
+/// Paths are absolute, and the lists have the syntax of the flags of `shoal build`.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct Build {
+    pub context: String,
+    pub dockerfile: Option<String>,
+    pub dockerfile_inline: Option<String>,
+    pub target: Option<String>,
+    pub network: Option<String>,
+    pub args: Vec<String>,
+    pub ssh: Vec<String>,
+    pub extra_hosts: Vec<String>,
+    pub labels: Vec<String>,
+    pub additional_contexts: Vec<String>,
+    pub cache_from: Vec<String>,
+    pub tags: Vec<String>,
+    pub platforms: Vec<String>,
+    #[serde(deserialize_with = "truth")]
+    pub no_cache: bool,
+    #[serde(deserialize_with = "truth")]
+    pub pull: bool,
+    /// By the ID that the Dockerfile uses.
+    #[serde(skip)]
+    pub secrets: Vec<(String, DataSource)>,
+}
+
+/// Also names the service's image as Compose does, if it has no name.
+pub(super) fn read(
+    name: &str,
+    service: &mut Value,
+    build: Value,
+    scope: &Scope<'_>,
+) -> Result<Option<Build>, StackError> {
+    if build.is_null() {
+        return Ok(None);
+    }
+    let path = format!("services.{name}.build");
+    let mut value = long_build(build);
+    scope.ignored.borrow_mut().extend(shape::normalize_at(&path, &mut value, &BUILD)?);
+    let mut build: Build = decode_at(&path, value.clone())?;
+    if service["image"].is_null() {
+        service["image"] = format!("{}-{name}", scope.context.stack).to_lowercase().into();
+    }
+    if let Some(platform) = service["platform"].as_str() {
+        build.platforms = vec![platform.to_owned()];
+    }
+    if build.platforms.len() > 1 {
+        return Err(StackError::at(path, "an image is built for one platform: choose it with the service's platform"));
+    }
+    if build.dockerfile_inline.is_some() && (build.dockerfile.is_some() || is_url(&build.context)) {
+        return Err(StackError::at(path, "dockerfile_inline needs a directory as the context, and no dockerfile"));
+    }
+    if !is_url(&build.context) {
+        let directory = scope.path(&build.context);
+        build.dockerfile = build.dockerfile.map(|file| directory.join(file).display().to_string());
+        build.context = directory.display().to_string();
+    }
+    for entry in build.additional_contexts.iter_mut().chain(&mut build.ssh) {
+        if let Some((key, source)) = entry.split_once('=')
+            && !is_url(source)
+            && !source.starts_with("service:")
+        {
+            *entry = format!("{key}={}", scope.path(source).display());
+        }
+    }
+    for reference in value["secrets"].as_array().into_iter().flatten() {
+        let key = reference.as_str().or(reference["source"].as_str()).unwrap_or_default();
+        let source = match scope.secrets.get(key) {
+            Some(secret) if !secret.file.is_empty() => DataSource::File(scope.path(&secret.file)),
+            Some(secret) if !secret.environment.is_empty() => DataSource::Variable(secret.environment.clone()),
+            _ => {
+                return Err(StackError::at(
+                    path,
+                    format!("declare {key} in the top-level secrets, with file or environment"),
+                ));
+            }
+        };
+        build.secrets.push((reference["target"].as_str().unwrap_or(key).to_owned(), source));
+    }
+    Ok(Some(build))
+}

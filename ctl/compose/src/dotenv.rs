@@ -1,0 +1,141 @@
+//! Parses the variable files of Compose, such as `.env`. Unlike in `docker run --env-file`, values can be quoted, have
+//! comments and use other variables.
+
+use shoal_collections::SortedMap;
+
+use super::variables::{Expansion, Lookup};
+use crate::error::{StackError, VariableError};
+
+/// Adds the variables in `text` to `variables`. `outer` has those that take precedence in a value, and the
+/// value of a name that stands alone.
+pub fn parse_dotenv(
+    text: &str,
+    variables: &mut SortedMap<String, String>,
+    outer: Lookup<'_>,
+    expansion: &mut Expansion,
+) -> Result<(), StackError> {
+    let mut lines = text.lines().map(|line| line.trim_end_matches('\r')).flat_map(|line| line.split('\r')).zip(1..);
+    while let Some((text, line)) = lines.next() {
+        // An error quotes no value, which may be a password.
+        let invalid = |reason: &str| StackError::at(format!("line {line}"), reason);
+        let text = text.trim_start();
+        let text = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(text);
+        if text.is_empty() || text.starts_with('#') {
+            continue;
+        }
+        if is_name(text.trim()) {
+            if let Some(value) = expansion.look_up(text.trim(), outer)? {
+                variables.insert(text.trim().to_owned(), value);
+            }
+            continue;
+        }
+        let pair = text.split_once(['=', ':']).filter(|(name, _)| is_name(name.trim()));
+        let (name, value) = pair.ok_or_else(|| invalid("expected NAME=VALUE"))?;
+        let template = match value.trim_start().split_at_checked(1) {
+            Some((quote @ ("'" | "\""), first)) => {
+                let lines = std::iter::once(first).chain(lines.by_ref().map(|(text, _)| text));
+                unquote(quote == "'", lines).map_err(invalid)?
+            }
+            _ => value.trim_start().split(" #").next().unwrap_or_default().trim_end().to_owned(),
+        };
+        let variable = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
+        let value = expansion.text(&template, &variable, true).map_err(|error| match error {
+            VariableError::TooLarge(_) => StackError::at(format!("line {line}"), error),
+            VariableError::Syntax(_) | VariableError::Required { .. } => {
+                invalid("invalid or missing variable in the value: use single quotes for a literal $")
+            }
+        })?;
+        variables.insert(name.trim().to_owned(), value);
+    }
+    Ok(())
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|character| character.is_alphanumeric() || "_.-[]".contains(character))
+}
+
+/// Reads up to the closing quote. In the result, a literal dollar sign is doubled.
+fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<String, &'static str> {
+    let quote = if is_single { '\'' } else { '"' };
+    let mut value = String::new();
+    for line in lines {
+        let mut characters = line.chars();
+        while let Some(character) = characters.next() {
+            match character {
+                _ if character == quote => {
+                    let rest = characters.as_str().trim_start();
+                    let is_end = rest.is_empty() || rest.starts_with('#');
+                    return is_end.then_some(value).ok_or("text after the closing quote: quote the whole value");
+                }
+                '$' if is_single => value.push_str("$$"),
+                '\\' => match characters.next() {
+                    Some(next) if next == quote => value.push(quote),
+                    Some('$') => value.push_str(if is_single { "\\$$" } else { "$$" }),
+                    Some(next) if !is_single => unescape(next, &mut characters, &mut value),
+                    next => value.extend(std::iter::once('\\').chain(next)),
+                },
+                _ => value.push(character),
+            }
+        }
+        value.push('\n');
+    }
+    Err("the quote is never closed")
+}
+
+/// Adds what a backslash and `next` mean in double quotes. `\0` starts three octal digits.
+fn unescape(next: char, rest: &mut std::str::Chars<'_>, value: &mut String) {
+    let octal = rest.as_str().get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
+    match (next, octal) {
+        ('a', _) => value.push('\x07'),
+        ('b', _) => value.push('\x08'),
+        ('f', _) => value.push('\x0c'),
+        ('n', _) => value.push('\n'),
+        ('r', _) => value.push('\r'),
+        ('t', _) => value.push('\t'),
+        ('v', _) => value.push('\x0b'),
+        ('\\', _) => value.push('\\'),
+        ('0', Some(code)) => {
+            value.push(code.into());
+            rest.nth(2);
+        }
+        _ => value.extend(['\\', next]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(text: &str) -> Result<String, StackError> {
+        let mut variables = SortedMap::new();
+        let outer = |name: &str| (name == "OUTER").then(|| "shell".to_owned());
+        parse_dotenv(text, &mut variables, &outer, &mut Expansion::default())?;
+        Ok(variables["V"].clone())
+    }
+
+    #[test]
+    fn values_follow_the_compose_specification() {
+        for (text, expected) in [
+            ("# note\r\n\r\nBARE\rexport V = a b # note\r\n", "a b"),
+            ("V: a#b=c", "a#b=c"),
+            ("V=", ""),
+            ("A[0]=1\nexport\tV=\"\\a\\0101\\c\"", "\x07A\\c"),
+            ("V=é", "é"),
+            (r#"V="a\t\"b\" # \$c" # note"#, "a\t\"b\" # $c"),
+            (r"V='$A\t\'b'", r"$A\t'b"),
+            ("V='a\n\n#b'", "a\n\n#b"),
+            ("OUTER=file\nV=1\nV=$V-${OUTER}-${NONE:-x}", "1-shell-x"),
+        ] {
+            assert_eq!(value(text).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_line_but_not_the_value() {
+        for text in ["V='hidden", "V='hidden'x", "a hidden=1", "V=hidden${"] {
+            let error = value(&format!("A='\n'\n{text}")).unwrap_err();
+            assert_eq!(error.to_string(), "line 3");
+            assert!(!format!("{error:?}").contains("hidden"));
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Merges stack files. Maps are merged by key, list entries are replaced by their identity (such as a mount's target),
+//! and other values are overridden. If a value has two syntaxes, both sides are normalized first.
+
+use serde_json::{Map, Value};
+use shoal_collections::{SortedMap, SortedSet};
+
+use super::DECLARATIONS;
+use super::project::texts;
+
+/// Returns `base` with `overlay` merged over it. As in Docker, a network, volume, secret or config that is declared
+/// again replaces the earlier declaration as a whole.
+pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
+    for section in DECLARATIONS {
+        if let (Some(Value::Object(earlier)), Some(later)) = (base.get_mut(section), overlay[section].as_object()) {
+            earlier.retain(|name, _| !later.contains_key(name));
+        }
+    }
+    merge_value("", base, overlay, false)
+}
+
+/// Returns the keys of declarations that are lost because a later document declares the object again without them.
+pub fn replaced_keys(documents: &[Value]) -> Vec<String> {
+    let mut lost = Vec::new();
+    for section in DECLARATIONS {
+        let mut declared = SortedMap::new();
+        for (name, later) in documents.iter().filter_map(|document| document[section].as_object()).flatten() {
+            let earlier = declared.insert(name, later).and_then(Value::as_object);
+            let keys = earlier.into_iter().flat_map(Map::keys).filter(|key| later.get(key).is_none());
+            lost.extend(keys.map(|key| format!("{section}.{name}.{key}")));
+        }
+    }
+    lost
+}
+
+/// Like [`merge_documents`], but by the rules of Compose, in which declarations are merged too. It also merges two
+/// services.
+pub fn merge_projects(base: Value, overlay: Value) -> Value {
+    merge_value("", base, overlay, true)
+}
+
+/// Keeps only the last of the entries in a service's lists that have the same target, as Compose does.
+pub(super) fn remove_repeats(service: &mut Value) {
+    for key in ["volumes", "secrets", "configs", "tmpfs"] {
+        let Some(entries) = service.get_mut(key).and_then(Value::as_array_mut) else { continue };
+        let mut later = SortedSet::new();
+        entries.reverse();
+        entries.retain(|entry| target(key, entry).is_none_or(|target| later.insert(target)));
+        entries.reverse();
+    }
+}
+
+/// Returns the path in the container that an entry of the list `key` is for.
+fn target(key: &str, entry: &Value) -> Option<String> {
+    let target = match entry.as_str() {
+        Some(text) if key == "tmpfs" => text.split(':').next()?,
+        Some(text) => text.split(':').nth(1).unwrap_or(text),
+        None => entry["target"].as_str().filter(|target| !target.is_empty()).or(entry["source"].as_str())?,
+    };
+    let directory = if key == "secrets" { "/run/secrets/" } else { "/" };
+    Some(target.strip_prefix(directory).unwrap_or(target).trim_end_matches('/').to_owned())
+}
+
+/// Removes the value at `path`. The last key may name an entry in a list of `KEY=VALUE`.
+pub fn cut(value: &mut Value, path: &[String]) {
+    match (value, path) {
+        (Value::Object(entries), [key]) => drop(entries.shift_remove(key)),
+        (Value::Array(pairs), [key]) => {
+            pairs.retain(|pair| pair.as_str().and_then(|pair| pair.split('=').next()) != Some(key))
+        }
+        (value, [key, rest @ ..]) => value.get_mut(key).into_iter().for_each(|inner| cut(inner, rest)),
+        (_, []) => {}
+    }
+}
+
+pub(super) fn long_build(build: Value) -> Value {
+    if build.is_string() { serde_json::json!({"context": build}) } else { build }
+}
+
+fn merge_value(key: &str, base: Value, overlay: Value, is_project: bool) -> Value {
+    match (base, overlay) {
+        (_, Value::Null) if is_project && matches!(key, "command" | "entrypoint" | "test") => Value::Null,
+        (base, Value::Null) => base,
+        (base, overlay) if is_project && key == "extra_hosts" => {
+            let [base, overlay] = [base, overlay].map(|hosts| elements(map_to_list(hosts)));
+            merge_strings(base, overlay, |host| Some(host.replace('=', ":")))
+        }
+        (base, Value::Array(names)) if is_project && key == "depends_on" => {
+            let started = |name| (name, serde_json::json!({"condition": "service_started"}));
+            merge_value(key, base, names.iter().flat_map(texts).map(started).collect(), true)
+        }
+        (base, overlay) if key == "build" && base.is_string() != overlay.is_string() => {
+            merge_value(key, long_build(base), long_build(overlay), is_project)
+        }
+        (base, overlay) if key == "args" && base.is_array() != overlay.is_array() => {
+            merge_value("environment", base, overlay, is_project)
+        }
+        (base, overlay) if PAIRS.contains(&key) => {
+            merge_strings(elements(map_to_list(base)), elements(map_to_list(overlay)), |pair| {
+                pair.split('=').next().map(str::to_owned)
+            })
+        }
+        (base, overlay) if ONE_OR_MORE.contains(&key) => {
+            merge_strings(one_or_more(base), one_or_more(overlay), |text| Some(text.to_owned()))
+        }
+        (base @ Value::Array(_), overlay @ Value::Object(_)) if matches!(key, "networks" | "depends_on") => {
+            merge_value(key, list_to_map(base), overlay, is_project)
+        }
+        (base @ Value::Object(_), overlay @ Value::Array(_)) if matches!(key, "networks" | "depends_on") => {
+            merge_value(key, base, list_to_map(overlay), is_project)
+        }
+        (Value::Object(base), Value::Object(overlay)) if key == "logging" && is_other_driver(&base, &overlay) => {
+            Value::Object(overlay)
+        }
+        (Value::Object(mut base), Value::Object(overlay)) => {
+            let has_names = NAMED.contains(&key) || key == "depends_on";
+            for (key, value) in overlay {
+                match base.get_mut(&key) {
+                    Some(before) => {
+                        let rule = if has_names { "" } else { &key };
+                        *before = merge_value(rule, before.take(), value, is_project);
+                    }
+                    None => drop(base.insert(key, value)),
+                }
+            }
+            Value::Object(base)
+        }
+        (Value::Array(base), Value::Array(overlay)) if is_project => merge_project_lists(key, base, overlay),
+        (Value::Array(base), Value::Array(overlay)) => match key {
+            "command" | "entrypoint" | "test" | "aliases" => Value::Array(overlay),
+            "ports" => merge_lists(base, overlay, published_port),
+            "volumes" => merge_entries(base, overlay, "target", |text| text.split(':').nth(1).or(Some(text))),
+            "secrets" | "configs" => merge_entries(base, overlay, "source", |text| Some(text)),
+            _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
+        },
+        (_, overlay) => overlay,
+    }
+}
+
+fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> Value {
+    match key {
+        "command" | "entrypoint" | "test" => Value::Array(overlay),
+        "ports" => merge_lists(base, overlay, |port| Some(format!("{} {}", address(port), published_port(port)?))),
+        "volumes" | "secrets" | "configs" | "devices" => merge_lists(base, overlay, |entry| target(key, entry)),
+        "pre_start" => {
+            base.extend(overlay);
+            Value::Array(base)
+        }
+        // The subnets of a network.
+        "config" => {
+            let earlier = |later: &Value| base.iter().find(|earlier| earlier["subnet"] == later["subnet"]).cloned();
+            overlay.into_iter().map(|later| merge_projects(earlier(&later).unwrap_or_default(), later)).collect()
+        }
+        _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
+    }
+}
+
+/// Returns the address that a port is published on. It is empty for all addresses.
+fn address(port: &Value) -> &str {
+    let address = port.as_str().map_or(port["host_ip"].as_str(), |text| text.rsplitn(3, ':').nth(2));
+    address.filter(|address| *address != "0.0.0.0").unwrap_or_default().trim_matches(['[', ']'])
+}
+
+/// Converts `{A: b, C: , D: [e, f]}` to `["A=b", "C", "D=e", "D=f"]`. A list is returned unchanged.
+pub fn map_to_list(value: Value) -> Value {
+    let Value::Object(map) = value else { return value };
+    let pairs = |(name, value): (String, Value)| match value {
+        Value::Null => vec![name],
+        value => texts(&value).iter().map(|text| format!("{name}={text}")).collect(),
+    };
+    map.into_iter().flat_map(pairs).collect()
+}
+
+/// Converts `[front, back]` to `{front: , back: }`.
+pub(super) fn list_to_map(value: Value) -> Value {
+    let name = |element: Value| element.as_str().map(|name| (name.to_owned(), Value::Null));
+    Value::Object(elements(value).into_iter().filter_map(name).collect())
+}
+
+fn one_or_more(value: Value) -> Vec<Value> {
+    match value {
+        Value::Array(elements) => elements,
+        Value::Null => Vec::new(),
+        one => vec![one],
+    }
+}
+
+/// Returns whether the two logging sections use different drivers, whose options must not be merged.
+fn is_other_driver(base: &Map<String, Value>, overlay: &Map<String, Value>) -> bool {
+    matches!((base.get("driver"), overlay.get("driver")), (Some(base), Some(overlay)) if base != overlay)
+}
+
+fn elements(value: Value) -> Vec<Value> {
+    if let Value::Array(elements) = value { elements } else { Vec::new() }
+}
+
+/// Returns the identity of a port: `PUBLISHED/PROTOCOL`.
+fn published_port(entry: &Value) -> Option<String> {
+    let (published, protocol) = match entry {
+        Value::String(text) => {
+            let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+            (ports.rsplit(':').nth(1)?.to_owned(), protocol)
+        }
+        _ => (entry.get("published")?.to_string().replace('"', ""), entry["protocol"].as_str().unwrap_or("tcp")),
+    };
+    (!matches!(published.as_str(), "" | "0" | "null")).then(|| format!("{published}/{}", protocol.to_lowercase()))
+}
+
+/// Merges two lists, replacing entries with the same identity. `of_text` extracts the identity from the short syntax,
+/// and `field` holds it in the long syntax.
+fn merge_entries(base: Vec<Value>, overlay: Vec<Value>, field: &str, of_text: fn(&str) -> Option<&str>) -> Value {
+    let identity = |entry: &Value| match entry {
+        Value::Object(fields) => fields.get(field).map(|value| value.to_string().trim_matches('"').to_owned()),
+        Value::String(text) => of_text(text).map(str::to_owned),
+        _ => None,
+    };
+    merge_lists(base, overlay, identity)
+}
+
+fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Option<String>) -> Value {
+    merge_lists(base, overlay, |entry| entry.as_str().and_then(identity))
+}
+
+fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
+    // An entry replaces only entries of earlier files, never one beside it.
+    let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());
+    let replaced: SortedSet<_> = overlay.iter().map(key).collect();
+    base.retain(|known| !replaced.contains(&key(known)));
+    base.extend(overlay);
+    Value::Array(base)
+}
+
+/// Keys whose values are maps with user-chosen names, which must not be interpreted as schema keys.
+const NAMED: &[&str] = &["services", "networks", "volumes", "secrets", "configs", "ulimits", "options", "driver_opts"];
+
+/// Keys whose values can be either a map or a list of `KEY=VALUE`, possibly differing between files.
+const PAIRS: &[&str] = &["environment", "labels", "sysctls", "extra_hosts"];
+
+/// Keys whose values are a string or a list of strings.
+const ONE_OR_MORE: &[&str] = &["dns", "dns_search", "tmpfs", "env_file", "label_file"];

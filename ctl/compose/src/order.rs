@@ -1,0 +1,182 @@
+//! Reads the keys that order a release, `depends_on` and `pre_start`, and sets the defaults of an atomic one.
+
+use serde_json::{Map, Value};
+use shoal_api::types::{MountType, OneOffSpec, Resources, ServiceSpec, UpdateConfig, UpdateOrder};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_syntax::label::{self, AT_MOST_ONE, DEVICES};
+
+use super::container::command_args;
+use super::container_file::ContainerFile;
+use super::file::parse_bool;
+use super::merge::list_to_map;
+use super::project::texts;
+use super::schema::DEPENDS_ON;
+use super::scope::{Dialect, service_name};
+use super::{decode_at, shape};
+use crate::error::StackError;
+
+/// For each service, those that it waits for, each with the suffix that names its condition in the label.
+pub(super) type Dependencies = SortedMap<String, SortedMap<String, &'static str>>;
+
+const COMPLETED: &str = ":completed";
+
+/// Earlier releases ignored the key, so an invalid one is an error only in an atomic release.
+pub(super) fn read(
+    services: &Map<String, Value>,
+    dialect: Dialect,
+    ignored: &mut SortedSet<String>,
+) -> Result<Dependencies, StackError> {
+    let mut all = Dependencies::new();
+    let mut problems = Vec::new();
+    for (name, keys) in services.iter().filter(|(_, keys)| !keys["depends_on"].is_null()) {
+        let path = format!("services.{name}.depends_on");
+        let mut value = keys["depends_on"].clone();
+        match shape::normalize_at(&path, &mut value, &DEPENDS_ON) {
+            Ok(unused) => ignored.extend(unused),
+            Err(problem) => {
+                problems.push(problem);
+                continue;
+            }
+        }
+        if value.is_array() {
+            value = list_to_map(value);
+        }
+        for (other, options) in value.as_object().into_iter().flatten() {
+            if !services.contains_key(other) {
+                if flag(&options["required"]) != Some(false) {
+                    problems.push(StackError::at(
+                        &path,
+                        format!(
+                            "{other} is not among the active services: add it or its --profile, or set required: false"
+                        ),
+                    ));
+                }
+            } else if let Some(back) = route(&all, other, name) {
+                problems.push(StackError::at(&path, format!("the services depend on each other in a cycle: {name} -> {back}; remove one of these dependencies")));
+            } else {
+                let condition = match options["condition"].as_str() {
+                    Some("service_healthy") => ":healthy",
+                    Some("service_completed_successfully") => COMPLETED,
+                    _ => "",
+                };
+                all.entry(name.clone()).or_default().insert(other.clone(), condition);
+            }
+        }
+    }
+    // A link is a dependency too. Earlier releases accepted any, so one that cannot be is skipped.
+    for (name, keys) in services {
+        for link in texts(&keys["links"]) {
+            let other = link.split(':').next().unwrap_or_default();
+            if services.contains_key(other) && route(&all, other, name).is_none() {
+                all.entry(name.clone()).or_default().entry(other.to_owned()).or_default();
+            }
+        }
+    }
+    for problem in problems {
+        if dialect.is_atomic() {
+            return Err(problem);
+        }
+        ignored.insert(problem.with_causes());
+    }
+    Ok(all)
+}
+
+/// Returns a chain of dependencies from one service to another.
+fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
+    let mut open = vec![(from, from.to_owned())];
+    let mut seen = SortedSet::new();
+    while let Some((name, route)) = open.pop() {
+        if name == to {
+            return Some(route);
+        }
+        let next = all.get(name).into_iter().flat_map(SortedMap::keys).filter(|next| seen.insert(*next));
+        open.extend(next.map(|next| (next.as_str(), format!("{route} -> {next}"))));
+    }
+    None
+}
+
+fn flag(value: &Value) -> Option<bool> {
+    parse_bool(value.as_str()?).ok()
+}
+
+pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, stack: &str) {
+    let prefix = format!("{stack}_");
+    for (other, condition) in all.get(name).into_iter().flatten() {
+        let label = spec.labels.entry(label::DEPENDS_ON.to_owned()).or_default();
+        if !label.is_empty() {
+            label.push(',');
+        }
+        // The managers add the prefix only to a name that does not begin with it.
+        let full = service_name(stack, other);
+        let short = &full[prefix.len()..];
+        label.extend([if short.starts_with(&prefix) { full.as_str() } else { short }, *condition]);
+    }
+}
+
+/// A service whose completion is awaited is not restarted, as in Compose. Returns whether it was also made a job.
+pub(super) fn set_defaults(name: &str, service: &mut Value, all: &Dependencies) -> bool {
+    if !all.values().any(|needed| needed.get(name) == Some(&COMPLETED)) {
+        return false;
+    }
+    if service.get("restart").is_none() && service.pointer("/deploy/restart_policy").is_none() {
+        service["restart"] = "no".into();
+    }
+    let mode = &mut service["deploy"]["mode"];
+    let is_implied = mode.is_null();
+    if is_implied {
+        *mode = "replicated-job".into();
+    }
+    is_implied
+}
+
+/// A new task starts before the old one stops, unless the two could share data or might not fit together. A rollback has
+/// the order of an update.
+pub(super) fn set_update_order(spec: &mut ServiceSpec, has_order: bool, has_rollback_order: bool) {
+    let task = &spec.task_template;
+    let mut mounts = task.container_spec.iter().flat_map(|container| &container.mounts);
+    let is_exclusive = mounts
+        .any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != Some(MountType::Image))
+        || task.container_spec.iter().any(|container| container.labels.contains_key(DEVICES))
+        || task.networks.iter().any(|network| network.target == "host")
+        || task
+            .resources
+            .iter()
+            .flat_map(|resources| &resources.reservations)
+            .any(|reserved| *reserved != Resources::default())
+        || spec.labels.contains_key(AT_MOST_ONE);
+    let default = || UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
+    if !has_order && !is_exclusive && spec.mode.replicated.is_some() {
+        spec.update_config.get_or_insert_with(default).order = UpdateOrder::StartFirst;
+    }
+    if !has_rollback_order && let Some(update) = &spec.update_config {
+        spec.rollback_config.get_or_insert_with(default).order = update.order;
+    }
+}
+
+pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, StackError> {
+    let path = format!("{path}.pre_start");
+    let read = |step: &Value| {
+        if flag(&step["per_replica"]) == Some(true) {
+            return Err(StackError::OtherVersion {
+                location: path.clone(),
+                key: "per_replica".to_owned(),
+                instead: "run it from the image's entrypoint",
+            });
+        }
+        let file: ContainerFile = decode_at(&path, step.clone())?;
+        let args = command_args(file.command).map_err(|source| StackError::at(&path, source))?;
+        if args.is_empty() && file.image.is_empty() {
+            return Err(StackError::at(&path, "a step needs a command or an image"));
+        }
+        Ok(OneOffSpec {
+            image: file.image,
+            args,
+            user: file.user.0,
+            dir: file.working_dir,
+            env: texts(&step["environment"]),
+            privileged: file.privileged == Some(true),
+            ..OneOffSpec::default()
+        })
+    };
+    service["pre_start"].as_array().into_iter().flatten().map(read).collect()
+}

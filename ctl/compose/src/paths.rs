@@ -1,0 +1,133 @@
+//! Makes the paths in a stack file absolute, so that the file means the same wherever it is stored.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+/// What the paths in a file are relative to.
+#[derive(Clone, Copy, Debug)]
+pub struct Base<'a> {
+    pub directory: &'a Path,
+    /// The user's home directory, which `~` stands for.
+    pub home: Option<&'a Path>,
+}
+
+impl Base<'_> {
+    /// Makes a path absolute. It keeps `..`, so a relative path still begins with the directory.
+    #[must_use]
+    pub fn resolve(self, text: &str) -> PathBuf {
+        let below_home = text.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
+        match (below_home, self.home) {
+            (Some(rest), Some(home)) => home.join(rest.trim_start_matches('/')),
+            _ => self.directory.join(text.strip_prefix("./").unwrap_or(text)),
+        }
+    }
+}
+
+/// Recognizes `SCHEME://` and Git's `USER@HOST:PATH`.
+#[must_use]
+pub fn is_url(location: &str) -> bool {
+    let Some((start, rest)) = location.split_once(':') else { return false };
+    !start.contains('/') && (rest.starts_with("//") || start.contains('@'))
+}
+
+/// Resolves the paths of secrets, configs, environment and label files, builds and bind mounts against `base`.
+pub fn make_absolute(document: &mut Value, base: Base<'_>) {
+    make_devices_absolute(document, base);
+    for section in ["secrets", "configs"] {
+        each(document.get_mut(section), |declaration| rewrite(declaration.get_mut("file"), base));
+    }
+    each(document.get_mut("services"), |service| {
+        match service.get_mut("build") {
+            Some(Value::Object(build)) => rewrite_context(build.entry("context").or_insert(".".into()), base),
+            Some(context) => rewrite_context(context, base),
+            None => {}
+        }
+        for key in ["env_file", "label_file"] {
+            match service.get_mut(key) {
+                Some(Value::Array(files)) => {
+                    for file in files {
+                        rewrite(if file.is_object() { file.get_mut("path") } else { Some(file) }, base);
+                    }
+                }
+                file => rewrite(file, base),
+            }
+        }
+        each(service.get_mut("volumes"), |mount| match mount {
+            Value::String(text) if text.starts_with(['.', '~']) && text.contains(':') => {
+                let (source, rest) = text.split_once(':').unwrap_or((text, ""));
+                *text = format!("{}:{rest}", base.resolve(source).display());
+            }
+            Value::Object(fields) if fields.get("type").is_some_and(|kind| kind == "bind") => {
+                rewrite(fields.get_mut("source"), base);
+            }
+            _ => {}
+        });
+    });
+}
+
+/// Resolves the `device` of the local volumes that bind a directory.
+pub(super) fn make_devices_absolute(document: &mut Value, base: Base<'_>) {
+    each(document.get_mut("volumes"), |volume| {
+        if volume["driver"].as_str().unwrap_or("local") == "local" && volume["driver_opts"]["o"] == "bind" {
+            rewrite(volume["driver_opts"].get_mut("device"), base);
+        }
+    });
+}
+
+/// Calls `change` on each value of a map or list.
+fn each(value: Option<&mut Value>, change: impl FnMut(&mut Value)) {
+    match value {
+        Some(Value::Object(members)) => members.values_mut().for_each(change),
+        Some(Value::Array(elements)) => elements.iter_mut().for_each(change),
+        _ => {}
+    }
+}
+
+fn rewrite_context(context: &mut Value, base: Base<'_>) {
+    if !context.as_str().is_some_and(is_url) {
+        rewrite(Some(context), base);
+    }
+}
+
+fn rewrite(value: Option<&mut Value>, base: Base<'_>) {
+    // A path that starts with an uninterpolated variable cannot be resolved yet.
+    if let Some(Value::String(text)) = value
+        && !text.is_empty()
+        && !text.starts_with('$')
+    {
+        *text = base.resolve(text).display().to_string();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn relative_paths_are_resolved_against_the_file_directory() {
+        let mut document = json!({
+            "services": {"web": {
+                "image": "./x", "env_file": ["./a.env", "/b.env"],
+                "volumes": ["./data:/data:ro", "named:/named", "/srv:/srv", {"type": "bind", "source": "more", "target": "/m"}]
+            }, "api": {"env_file": "c.env"}},
+            "secrets": {"key": {"file": "./key"}, "outer": {"external": true}, "later": {"file": "${FOLDER}/key"}},
+            "configs": {"site": {"file": "/etc/site"}}
+        });
+        make_absolute(&mut document, Base { directory: Path::new("/stacks"), home: None });
+        let expected = json!({
+            "services": {"web": {
+                "image": "./x", "env_file": ["/stacks/a.env", "/b.env"],
+                "volumes": [
+                    "/stacks/data:/data:ro", "named:/named", "/srv:/srv",
+                    {"type": "bind", "source": "/stacks/more", "target": "/m"}
+                ]
+            }, "api": {"env_file": "/stacks/c.env"}},
+            "secrets": {"key": {"file": "/stacks/key"}, "outer": {"external": true}, "later": {"file": "${FOLDER}/key"}},
+            "configs": {"site": {"file": "/etc/site"}}
+        });
+        assert_eq!(document, expected);
+    }
+}

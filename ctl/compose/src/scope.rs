@@ -1,0 +1,168 @@
+//! The context in which a stack is read, and the swarm names of its objects, which are prefixed with the stack name.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+
+use sha2::{Digest, Sha256};
+use shoal_api::types::{Driver, SecretSpec};
+use shoal_collections::{SortedMap, SortedSet};
+
+use super::file::{External, NetworkFile, Pairs, SecretOrConfigFile, VolumeFile};
+use super::paths::Base;
+use super::{DataSource, StackSecretOrConfig};
+use crate::error::StackError;
+
+/// A stack's name and the directory that its relative paths are resolved against.
+#[derive(Clone, Copy, Debug)]
+pub struct StackContext<'a> {
+    pub stack: &'a str,
+    pub base: Base<'a>,
+    pub dialect: Dialect,
+    /// Whether the `build` keys are read. Otherwise they are ignored.
+    pub builds: bool,
+}
+
+/// The rules by which a command reads a stack file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// `shoal stack deploy`: the rules of `docker stack deploy`.
+    #[default]
+    Stack,
+    /// With `--atomic`: `!reset` and `!override` apply, `depends_on` must be valid, and the defaults suit a release
+    /// without downtime.
+    AtomicStack,
+    /// `shoal up`: in addition, variables, `env_file`, merging and the keys for a single host follow Compose.
+    Project,
+}
+
+impl Dialect {
+    /// Returns whether a failed release reverts every service that it changed.
+    pub fn is_atomic(self) -> bool {
+        self != Self::Stack
+    }
+}
+
+/// A file's top-level declarations other than services.
+pub(super) struct Scope<'a> {
+    pub(super) context: StackContext<'a>,
+    /// Collects the keys and options that have no effect, for a warning.
+    pub(super) ignored: RefCell<SortedSet<String>>,
+    pub(super) networks: SortedMap<String, NetworkFile>,
+    pub(super) volumes: SortedMap<String, VolumeFile>,
+    pub(super) secrets: SortedMap<String, SecretOrConfigFile>,
+    pub(super) configs: SortedMap<String, SecretOrConfigFile>,
+}
+
+/// A declaration that may have an explicit name or be external.
+pub(super) trait Named {
+    fn name(&self) -> &str;
+    fn external(&self) -> &External;
+
+    fn is_external(&self) -> bool {
+        !matches!(self.external(), External::Is(false))
+    }
+}
+
+macro_rules! named {
+    ($($part:ty)*) => {$(
+        impl Named for $part {
+            fn name(&self) -> &str {
+                &self.name
+            }
+
+            fn external(&self) -> &External {
+                &self.external
+            }
+        }
+    )*};
+}
+
+named!(NetworkFile VolumeFile SecretOrConfigFile);
+
+impl Scope<'_> {
+    pub(super) fn ignore(&self, option: String) {
+        self.ignored.borrow_mut().insert(option);
+    }
+
+    pub(super) fn name_of(&self, key: &str, declaration: &impl Named) -> String {
+        match declaration.external() {
+            External::Named { name } => name.clone(),
+            External::Is(true) if declaration.name().is_empty() => key.to_owned(),
+            External::Is(_) if declaration.name().is_empty() => self.prefixed(key),
+            External::Is(_) => declaration.name().to_owned(),
+        }
+    }
+
+    pub(super) fn prefixed(&self, key: &str) -> String {
+        format!("{}_{key}", self.context.stack)
+    }
+
+    /// Returns whether this is `host`, `bridge` or `none`, which exist on every node and are not swarm networks.
+    pub(super) fn is_predefined_network(&self, key: &str, network: &NetworkFile) -> bool {
+        matches!(self.name_of(key, network).as_str(), "host" | "bridge" | "none")
+    }
+
+    /// Returns the labels with the stack namespace label added.
+    pub(super) fn with_stack_label(&self, labels: &Pairs) -> SortedMap<String, String> {
+        let mut labels = labels.clone().into_map();
+        labels.insert(STACK_LABEL.to_owned(), self.context.stack.to_owned());
+        labels
+    }
+
+    /// Returns the secrets or configs that a deploy creates.
+    pub(super) fn secrets_or_configs(
+        &self,
+        section: &'static str,
+        all: &SortedMap<String, SecretOrConfigFile>,
+    ) -> Result<Vec<StackSecretOrConfig>, StackError> {
+        let own = all.iter().filter(|(_, declaration)| !declaration.is_external());
+        own.map(|(key, declaration)| {
+            let source = match declaration {
+                SecretOrConfigFile { file, .. } if !file.is_empty() => DataSource::File(self.path(file)),
+                SecretOrConfigFile { driver, .. } if !driver.is_empty() => DataSource::Driver,
+                SecretOrConfigFile { content, .. } if !content.is_empty() => DataSource::Content(content.clone()),
+                SecretOrConfigFile { environment, .. } if !environment.is_empty() => {
+                    DataSource::Variable(environment.clone())
+                }
+                _ => return Err(StackError::NoFile { section, name: key.clone() }),
+            };
+            let driver = |name: &String| (!name.is_empty()).then(|| Driver { name: name.clone(), ..Driver::default() });
+            let options = declaration.driver_opts.clone().into_map();
+            let spec = SecretSpec {
+                name: self.name_of(key, declaration),
+                labels: self.with_stack_label(&declaration.labels),
+                driver: driver(&declaration.driver).map(|driver| Driver { options, ..driver }),
+                templating: driver(&declaration.template_driver),
+                ..SecretSpec::default()
+            };
+            Ok(StackSecretOrConfig { spec, source })
+        })
+        .collect()
+    }
+
+    /// Resolves a path from the stack file.
+    pub(super) fn path(&self, text: &str) -> PathBuf {
+        self.context.base.resolve(text)
+    }
+}
+
+/// Returns the name that a project's service has in the swarm. Compose allows keys that a swarm does not, such as
+/// `app.test`. Those are made valid, and get a hash that keeps them distinct.
+pub fn service_name(stack: &str, key: &str) -> String {
+    const LENGTH_MAX: usize = 63;
+    let name = format!("{stack}_{key}");
+    let has_valid_end = key.ends_with(|last: char| last.is_ascii_alphanumeric());
+    let is_for_compose = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+    if !is_for_compose || (has_valid_end && !key.contains('.') && name.len() <= LENGTH_MAX) {
+        return name;
+    }
+    let hash: String = Sha256::digest(key)[..3].iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut key = key.replace('.', "-");
+    key.truncate(LENGTH_MAX.saturating_sub(format!("{stack}_-{hash}").len()));
+    format!("{stack}_{key}-{hash}")
+}
+
+/// The label that holds the name of an object's stack.
+pub const STACK_LABEL: &str = "com.docker.stack.namespace";
+/// The label that holds a service's image as written in the file, without the resolved digest.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";

@@ -1,0 +1,274 @@
+//! Converts a stack file's service to the API's service spec.
+
+use shoal_api::types::{
+    DiscreteGenericResource, Driver, Empty, EndpointSpec, GenericResource, Limit, NetworkAttachmentConfig, Placement,
+    PlacementPreference, PortConfig, PublishMode, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources,
+    RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, UpdateConfig,
+};
+use shoal_collections::IndirectSort;
+use shoal_values::duration::PositiveNanoseconds;
+use shoal_values::publish::{PublishError, PublishedPorts};
+use shoal_values::quantity::Bytes;
+
+use super::container_file::{ContainerFile, EnvFiles};
+use super::file::{
+    AttachmentFile, Attachments, Deploy, GenericFile, Mode, NetworkFile, PlacementFile, PortFile, ResourceAmounts,
+    ResourcesFile, RestartFile, Scalar, ServiceFile, UpdateFile,
+};
+use super::scope::{Dialect, IMAGE_LABEL, Scope, service_name};
+use super::{DEFAULT, EnvFile, Pull, StackService};
+use crate::error::StackError;
+
+impl Attachments {
+    /// The networks' keys in the file.
+    pub(super) fn names(&self) -> Vec<String> {
+        let names = match self {
+            Self::Names(names) => names.clone(),
+            Self::Fields(fields) => fields.keys().cloned().collect(),
+        };
+        if names.is_empty() { vec![DEFAULT.to_owned()] } else { names }
+    }
+
+    /// Returns the service's options for one network.
+    fn details(&self, key: &str) -> AttachmentFile {
+        match self {
+            Self::Names(_) => AttachmentFile::default(),
+            Self::Fields(fields) => fields.get(key).cloned().unwrap_or_default(),
+        }
+    }
+}
+
+impl ServiceFile {
+    pub(super) fn into_spec(
+        self,
+        name: &str,
+        mut container: ContainerFile,
+        scope: &Scope<'_>,
+    ) -> Result<StackService, StackError> {
+        if container.image.is_empty() {
+            return Err(StackError::NoImage(name.to_owned()));
+        }
+        let networks = self.networks.names().into_iter().map(|key| self.attachment(name, key, scope));
+        let mut networks = networks.collect::<Result<Vec<_>, _>>()?;
+        let ports = self.ports.into_iter().map(ports);
+        let ports = ports.collect::<Result<Vec<_>, _>>().map_err(|source| StackError::Value {
+            location: format!("services.{name}.ports"),
+            source: source.into(),
+        })?;
+        let mut ports: Vec<PortConfig> = ports.into_iter().flatten().collect();
+        // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
+        networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
+        ports.indirect_sort_by_key(|port| port.published_port);
+        let is_project = scope.context.dialect == Dialect::Project;
+        if is_project {
+            ports.dedup();
+        }
+        let log_driver = Driver { name: self.logging.driver, options: self.logging.options.into_map() };
+        let deploy = self.deploy;
+        let mode = mode(&deploy);
+        if deploy.replicas.is_some() && matches!(deploy.mode, Mode::Global | Mode::GlobalJob) {
+            scope.ignore(format!("services.{name}.deploy.replicas"));
+        }
+        let restart_path = format!("services.{name}.restart");
+        if !self.restart.is_empty() && deploy.restart_policy.is_some() {
+            scope.ignore(restart_path.clone());
+        }
+        let restart_policy = match deploy.restart_policy {
+            Some(policy) => Some(restart(policy)),
+            None => legacy_restart(&self.restart).map_err(|reason| StackError::at(restart_path, reason))?,
+        };
+        let mut labels = scope.with_stack_label(&deploy.labels);
+        labels.insert(IMAGE_LABEL.to_owned(), container.image.clone());
+        let env_files = env_files(std::mem::take(&mut container.env_file), scope);
+        let mut resources = resources(deploy.resources);
+        resources.swap_bytes = swap(&self.memswap_limit, &resources)
+            .map_err(|reason| StackError::at(format!("services.{name}.memswap_limit"), reason))?;
+        let spec = ServiceSpec {
+            name: if is_project { service_name(scope.context.stack, name) } else { scope.prefixed(name) },
+            mode,
+            task_template: TaskSpec {
+                container_spec: Some(container.into_spec(name, scope)?),
+                resources: Some(resources),
+                restart_policy,
+                placement: Some(placement(deploy.placement)),
+                networks,
+                log_driver: (log_driver != Driver::default()).then_some(log_driver),
+                ..TaskSpec::default()
+            },
+            labels,
+            update_config: deploy.update_config.map(update),
+            rollback_config: deploy.rollback_config.map(update),
+            endpoint_spec: Some(EndpointSpec { mode: deploy.endpoint_mode, ports }),
+            ..ServiceSpec::default()
+        };
+        let pull = pull(&self.pull_policy, name, scope);
+        Ok(StackService { spec, env_files, pull, ..StackService::default() })
+    }
+
+    /// Builds a network attachment, with the service's name in the file as an alias.
+    fn attachment(&self, service: &str, key: String, scope: &Scope<'_>) -> Result<NetworkAttachmentConfig, StackError> {
+        let unnamed = NetworkFile::default();
+        let Some(network) = scope.networks.get(&key).or((key == DEFAULT).then_some(&unnamed)) else {
+            return Err(StackError::Undeclared { service: service.to_owned(), section: "networks", name: key });
+        };
+        let details = self.networks.details(&key);
+        let mut aliases = details.aliases;
+        if !scope.is_predefined_network(&key, network) {
+            aliases.push(service.to_owned());
+        }
+        let driver_opts = details.driver_opts.into_map();
+        Ok(NetworkAttachmentConfig { target: scope.name_of(&key, network), aliases, driver_opts })
+    }
+}
+
+fn pull(policy: &str, service: &str, scope: &Scope<'_>) -> Pull {
+    match policy {
+        "missing" | "if_not_present" => return Pull::Missing,
+        "never" => return Pull::Never,
+        "" | "always" | "build" => {}
+        // A period, such as `daily`.
+        _ => scope.ignore(format!("services.{service}.pull_policy")),
+    }
+    Pull::Always
+}
+
+fn env_files(files: EnvFiles, scope: &Scope<'_>) -> Vec<EnvFile> {
+    match files {
+        EnvFiles::None => Vec::new(),
+        EnvFiles::Short(path) => {
+            vec![EnvFile {
+                path: scope.path(&path),
+                is_required: true,
+                is_raw: scope.context.dialect != Dialect::Project,
+            }]
+        }
+        EnvFiles::Long { path, required, format } => {
+            vec![EnvFile { path: scope.path(&path), is_required: required.unwrap_or(true), is_raw: format.is_some() }]
+        }
+        EnvFiles::List(list) => list.into_iter().flat_map(|files| env_files(files, scope)).collect(),
+    }
+}
+
+fn nanoseconds(duration: Option<PositiveNanoseconds>) -> Option<i64> {
+    duration.map(|duration| duration.0)
+}
+
+fn mode(deploy: &Deploy) -> ServiceMode {
+    let (none, replicas) = (ServiceMode::default(), deploy.replicas);
+    match deploy.mode {
+        Mode::Replicated => ServiceMode { replicated: Some(ReplicatedService { replicas }), ..none },
+        Mode::Global => ServiceMode { global: Some(Empty {}), ..none },
+        Mode::ReplicatedJob => {
+            let job = ReplicatedJob { max_concurrent: replicas, total_completions: replicas };
+            ServiceMode { replicated_job: Some(job), ..none }
+        }
+        Mode::GlobalJob => ServiceMode { global_job: Some(Empty {}), ..none },
+    }
+}
+
+fn update(file: UpdateFile) -> UpdateConfig {
+    UpdateConfig {
+        // Update one task at a time by default.
+        parallelism: file.parallelism.unwrap_or(1),
+        delay: nanoseconds(file.delay).unwrap_or_default(),
+        failure_action: file.failure_action,
+        monitor: nanoseconds(file.monitor).unwrap_or_default(),
+        max_failure_ratio: file.max_failure_ratio.unwrap_or_default(),
+        order: file.order,
+    }
+}
+
+fn resources(file: ResourcesFile) -> ResourceRequirements {
+    let cpus_and_memory = |amounts: &ResourceAmounts| {
+        let cpus = amounts.cpus.map_or(0, |cpus| cpus.0);
+        (cpus, amounts.memory.map_or(0, |memory| memory.0))
+    };
+    let (limits, reservations) = (cpus_and_memory(&file.limits), cpus_and_memory(&file.reservations));
+    let generic = |it: GenericFile| {
+        let amount = it.discrete_resource_spec;
+        let amount = DiscreteGenericResource { kind: amount.kind, value: amount.value.unwrap_or_default() };
+        GenericResource { discrete_resource_spec: Some(amount), ..GenericResource::default() }
+    };
+    ResourceRequirements {
+        limits: Some(Limit { nano_cpus: limits.0, memory_bytes: limits.1, pids: file.limits.pids.unwrap_or_default() }),
+        reservations: Some(Resources {
+            nano_cpus: reservations.0,
+            memory_bytes: reservations.1,
+            generic_resources: file.reservations.generic_resources.into_iter().map(generic).collect(),
+        }),
+        ..ResourceRequirements::default()
+    }
+}
+
+/// Converts the limit of memory and swap together to a limit of swap.
+fn swap(total: &str, resources: &ResourceRequirements) -> Result<Option<i64>, String> {
+    let memory = resources.limits.as_ref().map_or(0, |limits| limits.memory_bytes);
+    match (total, total.parse::<Bytes>()) {
+        ("" | "0", _) => Ok(None),
+        ("-1", _) => Ok((memory > 0).then_some(-1)),
+        (_, Ok(Bytes(total))) if (1..=total).contains(&memory) => Ok(Some(total - memory)),
+        _ => Err(format!("invalid value {total:?}: set mem_limit, and use a size that is at least as large, or -1")),
+    }
+}
+
+fn restart(file: RestartFile) -> RestartPolicy {
+    RestartPolicy {
+        condition: file.condition,
+        delay: nanoseconds(file.delay),
+        max_attempts: file.max_attempts,
+        window: nanoseconds(file.window),
+    }
+}
+
+/// Converts the standalone container `restart` setting, which a deploy also accepts.
+fn legacy_restart(value: &str) -> Result<Option<RestartPolicy>, String> {
+    let invalid = || format!("invalid value {value:?}: use no, always, unless-stopped, on-failure or on-failure:COUNT");
+    let (condition, max_attempts) = match value {
+        "" => return Ok(None),
+        "no" | "false" => (RestartCondition::None, None),
+        "always" | "unless-stopped" => (RestartCondition::Any, None),
+        "on-failure" => (RestartCondition::OnFailure, None),
+        _ => {
+            let attempts = value.strip_prefix("on-failure:").and_then(|count| count.parse().ok());
+            (RestartCondition::OnFailure, Some(attempts.ok_or_else(invalid)?))
+        }
+    };
+    Ok(Some(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }))
+}
+
+fn placement(file: PlacementFile) -> Placement {
+    let spread = |spread_descriptor| PlacementPreference { spread: Some(SpreadOver { spread_descriptor }) };
+    Placement {
+        constraints: file.constraints,
+        preferences: file.preferences.into_iter().map(|preference| spread(preference.spread)).collect(),
+        max_replicas: file.max_replicas_per_node.unwrap_or_default(),
+        platforms: Vec::new(),
+    }
+}
+
+fn ports(file: PortFile) -> Result<Vec<PortConfig>, PublishError> {
+    match file {
+        PortFile::Short(Scalar(text)) => {
+            let ports = text.strip_prefix(WILDCARD_ADDRESS).and_then(|rest| rest.strip_prefix(':')).unwrap_or(&text);
+            ports.parse::<PublishedPorts>().map(|ports| ports.0)
+        }
+        PortFile::Long(port) => {
+            let text = |name: &str, Scalar(value): &Scalar| {
+                if value.is_empty() { String::new() } else { format!(",{name}={value}") }
+            };
+            let mode = if port.mode == PublishMode::Host { ",mode=host" } else { "" };
+            let fields = [
+                text("target", &port.target),
+                text("published", &port.published),
+                mode.to_owned(),
+                text("host_ip", &port.host_ip),
+            ];
+            let mut ports = fields.concat().trim_start_matches(',').parse::<PublishedPorts>()?.0;
+            ports.iter_mut().for_each(|config| config.protocol = port.protocol);
+            Ok(ports)
+        }
+    }
+}
+
+/// The wildcard address, which may prefix a port in short syntax.
+const WILDCARD_ADDRESS: &str = "0.0.0.0";
