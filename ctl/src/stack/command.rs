@@ -18,7 +18,7 @@ pub(crate) enum StackCommand {
     Config(ConfigArgs),
     /// Deploy a new stack or update an existing stack
     #[command(visible_alias = "up")]
-    Deploy(DeployArgs),
+    Deploy(Box<DeployArgs>),
     /// List the revisions of a stack, or show the changes of one
     History(HistoryArgs),
     /// List stacks
@@ -43,7 +43,7 @@ impl StackCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
             Self::Config(args) => config(&args),
-            Self::Deploy(args) => deploy(args, client).await,
+            Self::Deploy(args) => deploy(*args, client).await,
             Self::History(args) => history(args, client).await,
             Self::Allow(args) => allow::change("allow", args, client).await,
             Self::Disallow(args) => allow::change("disallow", args, client).await,

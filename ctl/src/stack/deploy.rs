@@ -6,6 +6,7 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::Revision;
 use shoal_compose::{Dialect, Stack};
+use shoal_plan::{Intent, Recreate};
 use shoal_syntax::reason::ErrorCode;
 
 use super::images::{self, ImageFlags};
@@ -13,7 +14,7 @@ use super::load::FileFlags;
 use super::members::StackObjects;
 use super::name::name;
 use super::release::{self, ReleaseFlags, revisions_path};
-use super::select::{self, Names};
+use super::select;
 use super::state::State;
 use super::{networks, one_by_one, request, wait};
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
@@ -50,9 +51,8 @@ pub(super) struct DeployFlags {
     pub(super) images: ImageFlags,
     #[command(flatten)]
     pub(super) release: ReleaseFlags,
-    /// For a project: the services to release. The others are neither changed nor pruned.
     #[arg(skip)]
-    pub(super) selected: Option<Names>,
+    pub(super) intent: Intent,
     /// Also wait for the selected services that the release does not change.
     #[arg(skip)]
     pub(super) awaits_unchanged: bool,
@@ -69,9 +69,13 @@ pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Erro
 impl DeployFlags {
     pub(super) async fn run(&self, client: &Client, stack: &Stack, is_atomic: bool) -> Result<u8, Error> {
         let flags = &self.release;
-        let options = flags.options(client, is_atomic).await?;
+        let recreate = match &self.intent.recreate {
+            Recreate::Forced(names) => names.iter().cloned().collect(),
+            Recreate::Changed | Recreate::Never => Vec::new(),
+        };
+        let options = flags.options(client, is_atomic, recreate).await?;
         let known = StackObjects::fetch(client, &stack.name).await?;
-        let mut part = self.selected.as_ref().map_or_else(|| stack.clone(), |names| select::part(stack, names));
+        let mut part = self.intent.selected.as_ref().map_or_else(|| stack.clone(), |names| select::part(stack, names));
         select::drop_absent_dependencies(&mut part, stack, &known);
         let mut request = request::prepare(client, &part, &known).await?;
         request.services.retain(|service| !request.keep.contains(&service.spec.name));
@@ -122,7 +126,7 @@ impl DeployFlags {
     async fn follow(&self, client: &Client, revision: Revision) -> Result<(), Error> {
         let stack = revision.stack.clone();
         self.release.follow(client, revision).await?;
-        match &self.selected {
+        match &self.intent.selected {
             Some(names) if self.awaits_unchanged && !self.release.dry_run => {
                 wait::until_running(client, &stack, names).await
             }

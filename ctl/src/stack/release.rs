@@ -39,9 +39,6 @@ pub(super) struct ReleaseFlags {
     /// A first release that fails stays in place. Only for an atomic release.
     #[arg(skip)]
     pub(super) keeps_failed: bool,
-    /// The services whose tasks are replaced even if they are unchanged. Only for an atomic release.
-    #[arg(skip)]
-    pub(super) recreate: Vec<String>,
     /// Stop watching once the services are ready. The managers still watch for failures.
     #[arg(skip)]
     pub(super) until_ready: bool,
@@ -57,7 +54,12 @@ async fn require_version(client: &Client, version: u32, action: &'static str) ->
 }
 
 impl ReleaseFlags {
-    pub(super) async fn options(&self, client: &Client, atomic: bool) -> Result<ReleaseOptions, Error> {
+    pub(super) async fn options(
+        &self,
+        client: &Client,
+        atomic: bool,
+        recreate: Vec<String>,
+    ) -> Result<ReleaseOptions, Error> {
         let dry_run = self.dry_run;
         if self.keep_secrets {
             if !atomic {
@@ -65,7 +67,7 @@ impl ReleaseFlags {
             }
             require_version(client, KEEP_SECRETS_VERSION, "keep the secrets").await?;
         }
-        if !self.recreate.is_empty() {
+        if !recreate.is_empty() {
             require_version(client, COMPOSE_OPTIONS_VERSION, "recreate unchanged services").await?;
         } else if self.keeps_failed {
             require_version(client, COMPOSE_OPTIONS_VERSION, "release the project as Compose does").await?;
@@ -76,7 +78,7 @@ impl ReleaseFlags {
                 atomic,
                 keep_secrets: self.keep_secrets,
                 keep_failed: self.keeps_failed,
-                recreate: self.recreate.clone(),
+                recreate,
                 compose: false,
                 monitor: self.monitor().0.unsigned_abs(),
                 timeout: self.timeout.map_or(0, |time| time.0.unsigned_abs()),

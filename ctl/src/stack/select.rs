@@ -1,16 +1,13 @@
 //! Selects some of a project's services by their names in the files, with their dependencies.
 
 use shoal_api::types::ServiceSpec;
-use shoal_collections::SortedSet;
 use shoal_compose::{Stack, StackService, service_name};
+pub(super) use shoal_plan::Names;
 use shoal_syntax::label::{self, DEPENDS_ON, Value};
 use shoal_syntax::namespaces::Namespaces;
 
 use super::members::StackObjects;
 use crate::error::Error;
-
-/// Full names of services.
-pub(super) type Names = SortedSet<String>;
 
 /// Returns the name that a service has in the files.
 pub(super) fn key<'a>(stack: &str, name: &'a str) -> &'a str {

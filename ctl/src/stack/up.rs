@@ -1,6 +1,7 @@
 //! `shoal up` and `shoal compose up`: release a project, or some of its services.
 
 use clap::Args;
+use shoal_plan::{Meaning, Recreate};
 
 use super::deploy::DeployFlags;
 use super::managers::managers_are_current;
@@ -48,7 +49,7 @@ pub(crate) struct UpFlags {
 }
 
 pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
-    args.flags.run(&args.project, false, client).await
+    args.flags.run(&args.project, client).await
 }
 
 impl UpFlags {
@@ -57,16 +58,17 @@ impl UpFlags {
         self.deploy.release.wait.detach |= self.wait;
         self.wait = true;
         self.deploy.release.keeps_failed = managers_are_current(client).await?;
-        self.run(project, true, client).await
+        self.deploy.intent.meaning = Meaning::Compose;
+        self.run(project, client).await
     }
 
-    async fn run(self, project: &ProjectFlags, has_compose_defaults: bool, client: &Client) -> Result<u8, Error> {
+    async fn run(self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
         let mut stack = project.load(&self.services, !self.no_build)?;
-        stack.has_compose_defaults = has_compose_defaults;
+        stack.has_compose_defaults = self.deploy.intent.meaning == Meaning::Compose;
         let mut names = select::named(&stack, &self.services)?;
         let mut deploy = self.deploy;
         if self.force_recreate {
-            deploy.release.recreate = names.iter().cloned().collect();
+            deploy.intent.recreate = Recreate::Forced(names.clone());
         }
         if !self.no_deps {
             select::add_dependencies(&stack, &mut names);
@@ -78,7 +80,7 @@ impl UpFlags {
         if deploy.release.wait.detach && self.wait_timeout.is_some() {
             return Err(Error::usage("--wait-timeout has no effect with only --detach", "add --wait"));
         }
-        deploy.selected = Some(names);
+        deploy.intent.selected = Some(names);
         deploy.awaits_unchanged = self.wait;
         deploy.wait_timeout = self.wait_timeout;
         deploy.run(client, &stack, true).await

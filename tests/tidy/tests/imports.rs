@@ -82,7 +82,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl/values", &["shoal-api", "shoal-syntax"]),
     ("ctl/compose", &["shoal-api", "shoal-syntax", "shoal-values"]),
-    ("ctl", &["shoal-compose", "shoal-values", "shoal-api", "shoal-template", "shoal-syntax"]),
+    ("ctl/plan", &[]),
+    ("ctl", &["shoal-plan", "shoal-compose", "shoal-values", "shoal-api", "shoal-template", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),
@@ -99,7 +100,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 const WITHOUT_IO: &[&str] = &["collections", "proto", "proto/template", "proto/syntax"];
 
 /// The sans-I/O cores, which may not use those crates either.
-const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values", "ctl/compose"];
+const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values", "ctl/compose", "ctl/plan"];
 
 /// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];

@@ -158,7 +158,8 @@ async fn release(
             note(&format!("Starting service {}", service.spec.name));
         }
     }
-    let mut deploy = DeployFlags { images, selected: Some(missing), ..DeployFlags::default() };
+    let mut deploy = DeployFlags { images, ..DeployFlags::default() };
+    deploy.intent.selected = Some(missing);
     deploy.release.wait.quiet = true;
     deploy.release.until_ready = true;
     deploy.release.keeps_failed = managers_are_current(client).await?;

@@ -1,0 +1,45 @@
+//! What a command asks of a release, beside what the files say.
+
+use shoal_collections::{SortedMap, SortedSet};
+
+/// Full names of services, such as `shop_db`.
+pub type Names = SortedSet<String>;
+
+/// Whose behaviour a command promises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Meaning {
+    /// `shoal up`: services have a swarm's life cycle, and a failed release is reverted.
+    #[default]
+    Swarm,
+    /// `shoal compose`.
+    Compose,
+}
+
+/// When the selected services get new containers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Recreate {
+    /// If their definitions or images have changed.
+    #[default]
+    Changed,
+    /// These even if nothing has changed.
+    Forced(Names),
+    /// `--no-recreate`: a service that exists keeps its definition, apart from its scale, and is only started.
+    Never,
+}
+
+/// The flags of a command that affect its release.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Intent {
+    pub meaning: Meaning,
+    /// The services to release, with their dependencies. The others are neither changed nor pruned. `None` selects all.
+    pub selected: Option<Names>,
+    pub recreate: Recreate,
+    /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
+    pub renewed: Names,
+    /// `--scale`: the number of replicas, by a service's full name.
+    pub scale: SortedMap<String, u64>,
+    /// `--no-start`: a service that is created or changed is left stopped, and no stopped one is started.
+    pub leaves_stopped: bool,
+    /// `--use-checkout`: mount this checkout's paths, although the swarm has data for them in another place.
+    pub uses_checkout: bool,
+}
