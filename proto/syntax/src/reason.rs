@@ -77,6 +77,10 @@ pub enum ErrorCode {
     TooLarge,
     /// A manager is too old to store the revisions of stacks.
     ReleasesUnsupported,
+    /// The node has no volume of that name.
+    NoSuchVolume,
+    /// The volume exists, but lacks the path.
+    NoSuchPath,
     #[serde(other)]
     Unknown,
 }
