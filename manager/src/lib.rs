@@ -53,8 +53,8 @@ pub use manager::{Manager, ManagerExit};
 pub use member_file::MemberFileError;
 pub use shoal_manager_core::store::Tables;
 pub use shoal_manager_core::{
-    Change, ChangeSet, Difference, Leadership, Member, access, backups, check_request_version, needs_version_check,
-    problems, rotation, route_backends, routes, version_skew, watch_interval,
+    Change, ChangeSet, Difference, Leadership, Member, access, backups, check_editable, check_request_version,
+    may_mount_volume, needs_version_check, problems, rotation, route_backends, routes, version_skew, watch_interval,
 };
 
 mod floating_command;

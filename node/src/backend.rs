@@ -35,6 +35,7 @@ mod remote;
 mod routes;
 mod secrets;
 mod services;
+mod stack_files;
 mod swarm;
 mod swarm_usage;
 mod system;
@@ -83,6 +84,7 @@ use remote::{NodeQueries, Remote};
 use routes::Routes;
 use secrets::Secrets;
 use services::Services;
+use stack_files::StackFiles;
 use swarm::SwarmAdmin;
 use swarm_usage::SwarmUsage;
 use system::System;
@@ -183,6 +185,7 @@ impl Daemon {
                 images: images.clone(),
                 image_watch: image_watch.clone(),
             }),
+            stack_files: Arc::new(StackFiles::new(nodes.clone(), worker.clone())),
             swarm: admin,
             swarm_usage: Arc::new(swarm_usage),
             usage: Arc::new(usage),

@@ -262,3 +262,20 @@ pub(crate) const OIDC_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(15 * 
 
 /// How long a worker waits for a manager before it also asks the next one.
 pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_millis(250);
+
+/// Requests for the files of volumes or for host paths that a node serves at once. Each holds a thread, and an edit also
+/// holds its list of paths.
+pub(crate) const VOLUME_FILE_REQUESTS_MAX: usize = 32;
+
+/// The list of edits at the start of a request: a few hundred bytes for each of the most files that a request can edit.
+pub(crate) const FILE_EDITS_BYTES_MAX: u64 = 64 << 20;
+
+/// How long a client may send or read nothing of a volume's files. It holds a thread, and an upload blocks other edits.
+pub(crate) const FILE_TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The size and the number of the chunks of an archive that wait for the client: enough to keep the disk busy.
+pub(crate) const ARCHIVE_CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const ARCHIVE_CHUNKS: usize = 4;
+
+/// How long a node may take to examine host paths. Only a network share that does not respond takes more than a moment.
+pub(crate) const HOST_PATHS_TIMEOUT: Duration = Duration::from_secs(5);

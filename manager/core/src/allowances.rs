@@ -28,6 +28,12 @@ pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &
         }
 }
 
+/// Returns whether the stack's deployers may mount a plain local volume of this name. Its node checks its label too.
+#[must_use]
+pub fn may_mount_volume(tables: &Tables, stack: &str, name: &str) -> bool {
+    ownership::may_use_volume(tables, stack, name) || is_allowed(tables, stack, Allowance::Volume, name)
+}
+
 fn ports(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())

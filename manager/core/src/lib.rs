@@ -53,6 +53,7 @@ mod volumes;
 
 pub use address_book::AddressBook;
 pub use admission::{check_node_description, watch_interval};
+pub use allowances::may_mount_volume;
 pub use config::{PlaneConfig, RestoreError, Restored};
 pub use control::{removal_reply, removal_target_exists};
 pub use control_plane::ControlPlane;
@@ -65,3 +66,4 @@ pub use output::{
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup};
 pub use store::{Change, ChangeSet, Difference, Member, ObjectKey};
 pub use versions::{check_request_version, needs_version_check, version_skew};
+pub use volumes::edits::check_editable;

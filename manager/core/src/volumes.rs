@@ -7,6 +7,7 @@
 pub(crate) mod advice;
 pub(crate) mod anonymous;
 pub(crate) mod changes;
+pub(crate) mod edits;
 pub(crate) mod evidence;
 pub(crate) mod groups;
 pub(crate) mod identity;

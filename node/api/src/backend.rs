@@ -19,6 +19,7 @@ mod protection;
 mod query;
 mod releases;
 mod remote;
+mod stack_files;
 mod swarm_usage;
 mod usage;
 
@@ -55,6 +56,7 @@ pub use protection::*;
 pub use query::*;
 pub use releases::*;
 pub use remote::*;
+pub use stack_files::*;
 pub use swarm_usage::*;
 pub use usage::*;
 
@@ -79,6 +81,7 @@ pub struct Backend {
     pub remote: Arc<dyn RemoteBackend>,
     pub secrets: Arc<dyn SecretBackend>,
     pub services: Arc<dyn ServiceBackend>,
+    pub stack_files: Arc<dyn StackFilesBackend>,
     pub swarm: Arc<dyn SwarmBackend>,
     pub swarm_usage: Arc<dyn SwarmUsageBackend>,
     pub system: Arc<dyn SystemBackend>,

@@ -119,3 +119,6 @@ pub(crate) const AUDIT_ENTRIES_MAX: usize = 1000;
 
 /// The most connections of one address to the port for users, and of one task to the read-only socket.
 pub(crate) const CLIENT_CONNECTIONS_MAX: usize = 128;
+
+/// The host paths that one request asks about. A project mounts a few, and all of them must fit in a request line.
+pub(crate) const HOST_PATHS_MAX: usize = 256;

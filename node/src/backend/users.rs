@@ -42,7 +42,7 @@ fn tcp_address(host: &str, port: u16) -> String {
 }
 
 /// Returns the store with every write that was acknowledged before the call.
-async fn current_tables(manager: &ManagerHandle) -> Result<Tables, ApiError> {
+pub(super) async fn current_tables(manager: &ManagerHandle) -> Result<Tables, ApiError> {
     Ok(manager.snapshot(SNAPSHOT_TIMEOUT).await.map_err(to_api_error)?.into_tables())
 }
 

@@ -2,7 +2,7 @@
 //! modules handle those that plugins provide.
 //!
 //! Creates, lists and removes volumes, populates them from images, and mounts the filesystems that their options
-//! specify. The runtime mounts volumes into containers.
+//! specify. `files` reads and edits a volume's files for a client. The runtime mounts volumes into containers.
 //!
 //! Invariants: a volume is populated once, while it is empty and before any container sees it. No volume name escapes
 //! the volumes directory. Only the mount and unmount threads ever wait for a remote server.
@@ -10,6 +10,7 @@
 mod copy;
 mod error;
 mod file_system;
+mod files;
 mod first_data;
 mod host_directories;
 mod hung_mounts;
@@ -27,6 +28,7 @@ mod report;
 mod store;
 
 pub use error::VolumeError;
+pub use files::{Depth, FileEdit, FileKind, FileState, FilesError, VolumeFiles};
 pub use first_data::FirstData;
 pub use mounts::MountSpec;
 pub use moves::{VolumeDefinition, VolumeLock};

@@ -24,3 +24,18 @@ pub(crate) const PLUGIN_VOLUME_NAME_MAX: usize = 1024;
 /// How long the file system of a killed container may take to answer statfs(2) before it counts as hung. With the wait
 /// that precedes it, this must be shorter than the engine's wait for the exit.
 pub(crate) const STATFS_TIMEOUT: Duration = Duration::from_secs(4);
+/// The paths that one request describes or edits: as many as a project can send as an image.
+pub(crate) const FILES_MAX: usize = shoal_syntax::project_files::ENTRIES_MAX;
+/// The longest path in a volume, and the longest target of a symlink, that the kernel accepts.
+pub(crate) const PATH_BYTES_MAX: usize = 4095;
+/// The longest name that file systems accept.
+pub(crate) const NAME_BYTES_MAX: usize = 255;
+/// Bytes of a file that are hashed or written at a time.
+pub(crate) const FILE_CHUNK_BYTES: usize = 256 << 10;
+/// How long one request may spend hashing files, whose sizes a service chooses. A manager waits five minutes for a node.
+pub(crate) const READ_FILES_TIMEOUT: Duration = Duration::from_secs(240);
+/// How long a request waits for another that edits the same volume. That covers the upload of a large project.
+pub(crate) const EDIT_TURN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The files or directories that an edit syncs one by one. Beyond that it syncs the file system, which takes one call but
+/// also waits for what every container has written.
+pub(crate) const SEPARATE_SYNCS_MAX: usize = 32;

@@ -18,6 +18,7 @@ use shoal_proto::model::{Labels, Timestamp, VolumeReport};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::files::EditTurns;
 use super::identity::DataDirectory;
 use super::mounts::MountUsers;
 use super::moves::VolumeLocks;
@@ -38,6 +39,7 @@ pub(super) struct Shared {
     /// Held while a volume is created and populated, because two containers may request the same one concurrently.
     create_lock: Mutex<()>,
     pub(super) locks: VolumeLocks,
+    pub(super) edit_turns: EditTurns,
     pub(super) mount_users: MountUsers,
     listener: OnceLock<Listener>,
     pub(super) report: watch::Sender<VolumeReport>,
@@ -130,6 +132,7 @@ impl Volumes {
                 root,
                 create_lock: Mutex::new(()),
                 locks: VolumeLocks::default(),
+                edit_turns: EditTurns::default(),
                 global_plugins: Mutex::default(),
                 records: PluginRecords::open(data_root, plugins.clone()),
                 plugins,

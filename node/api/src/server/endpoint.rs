@@ -35,6 +35,8 @@ pub(super) enum Target {
     Local,
     /// Like `Local`, but a worker adds a manager's.
     Events,
+    /// Needs the right for the stack in the path. A manager's handler relays it to the volume's node.
+    StackVolume,
     /// Needs the right for the container in the path, and is relayed to its node.
     Container(Exchange),
     /// Like `Container`, for that of the exec in the path.

@@ -10,7 +10,7 @@ use super::endpoint::{Endpoint, Exchange, Mode, Target};
 use super::{
     alerts, attach, audit, backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec,
     files, http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, protection,
-    releases, secrets, services, swarm, swarm_usage, swarm_volumes, system, tasks, usage, users,
+    releases, secrets, services, stack_files, swarm, swarm_usage, swarm_volumes, system, tasks, usage, users,
 };
 
 macro_rules! endpoints {
@@ -241,6 +241,13 @@ endpoints! {
     GET    "/shoal/node/volumes" Administer Node => swarm_volumes::node_volumes;
     GET    "/shoal/volume-records" View Stacks => swarm_volumes::list_records;
     DELETE "/shoal/volume-records/{name}" Administer Swarm => swarm_volumes::forget;
+
+    // The files in a stack's volumes, and host paths
+    POST   "/shoal/stacks/{name}/volumes/{volume}/stat" Deploy StackVolume => stack_files::stat, Quiet;
+    GET    "/shoal/stacks/{name}/volumes/{volume}/archive" Deploy StackVolume => stack_files::archive, Audited;
+    PUT    "/shoal/stacks/{name}/volumes/{volume}/files" Deploy StackVolume => stack_files::edit, Streamed;
+    GET    "/shoal/stacks/{name}/host-paths" Deploy Stacks => stack_files::swarm_host_paths;
+    GET    "/shoal/node/host-paths" Administer Node => stack_files::node_host_paths;
 }
 
 /// Returns the method and the path of every endpoint.

@@ -72,7 +72,7 @@ fn with_stat(stat: &PathStat, response: Response) -> HandlerResult {
 }
 
 /// An error or a shutdown breaks the connection, so that the client cannot mistake part of an archive for all of it.
-fn tar(archive: BoxStream<'static, Result<Bytes, ApiError>>) -> Response {
+pub(super) fn tar(archive: BoxStream<'static, Result<Bytes, ApiError>>) -> Response {
     let archive = archive.inspect_err(|error| tracing::warn!(error = ?error.message, "failed to finish an archive"));
     ([(header::CONTENT_TYPE, "application/x-tar")], Body::from_stream(archive)).into_response()
 }

@@ -11,7 +11,7 @@ use shoal_syntax::access::{DENIED, Right};
 use super::app::{App, Origin};
 use super::audit::{self, Outcome};
 use super::call::Call;
-use super::endpoint::{Endpoint, Mode, Target};
+use super::endpoint::{Endpoint, Exchange, Mode, Target};
 use super::image_transfer::upload;
 use super::relay::Relay;
 use super::request_body::read_whole;
@@ -96,7 +96,9 @@ async fn serve(
 fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
     let is_served = match app.origin {
         Origin::Client => true,
-        Origin::Manager => matches!(endpoint.target, Target::Node | Target::Container(_) | Target::Exec(_)),
+        Origin::Manager => {
+            matches!(endpoint.target, Target::Node | Target::StackVolume | Target::Container(_) | Target::Exec(_))
+        }
         Origin::Worker => matches!(endpoint.target, Target::Stacks | Target::Events),
     };
     if !is_served {
@@ -113,6 +115,7 @@ fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str)
         }
         (Target::Public | Target::Caller, _) => true,
         (Target::Swarm | Target::Node, _) => caller.rights.has(endpoint.right, None),
+        (Target::StackVolume, _) => caller.rights.has(endpoint.right, Some(object)),
         (Target::Stacks | Target::Local | Target::Events | Target::Container(_) | Target::Exec(_), _) => {
             caller.rights.has_anywhere(endpoint.right)
         }
@@ -123,6 +126,8 @@ fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str)
         }
         let place = if endpoint.target == Target::Swarm && endpoint.right == Right::View {
             "the whole swarm".to_owned()
+        } else if endpoint.target == Target::StackVolume {
+            format!("stack {}", object.escape_debug())
         } else {
             endpoint.action()
         };
@@ -162,7 +167,7 @@ async fn locate(
     if caller.kind == CallerKind::Task {
         // A worker does not have the swarm's objects.
         let manager = if may_relay && endpoint.target == Target::Stacks { access.manager() } else { None };
-        return Ok((caller, manager.map(Relay::to_manager)));
+        return Ok((caller, manager.map(|node| Relay::to_node(node, Exchange::Plain))));
     }
     if !matches!(endpoint.target, Target::Container(_) | Target::Exec(_)) {
         return Ok((caller, None));

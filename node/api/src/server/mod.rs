@@ -55,6 +55,7 @@ mod secrets;
 mod serve;
 mod services;
 mod session;
+mod stack_files;
 mod stdcopy;
 mod swarm;
 mod swarm_usage;

@@ -1,4 +1,4 @@
-//! Forwards a request for a task's container, or for an exec in it, to the task's node, and relays the response.
+//! Forwards a request for a task's container, an exec in it or a volume's files to their node, and relays the response.
 //!
 //! The other node does all the work, at the client's API version. Only known headers pass in either direction. If the
 //! connection is lost, logs and execs end with a message that names the node, and other responses are aborted.
@@ -74,8 +74,9 @@ impl Relay {
         })
     }
 
-    pub(super) fn to_manager(node: Arc<dyn RemoteNode>) -> Self {
-        Self { node, path: None, action: Exchange::Plain, exec: None, id: String::new(), named_task: None }
+    /// For a request that names no container.
+    pub(super) fn to_node(node: Arc<dyn RemoteNode>, action: Exchange) -> Self {
+        Self { node, path: None, action, exec: None, id: String::new(), named_task: None }
     }
 
     pub(super) async fn run(self, app: &App, request: Request<Body>) -> HandlerResult {

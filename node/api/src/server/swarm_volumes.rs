@@ -89,7 +89,7 @@ pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
     response::empty(StatusCode::NO_CONTENT)
 }
 
-fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
+pub(super) fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
     match call.params.text("node") {
         "" => {
             Err(ApiError::invalid_parameter("the parameter node is required: give the name or ID of the copy's node"))

@@ -17,6 +17,7 @@ mod releases;
 mod remote;
 mod secrets;
 mod services;
+mod stack_files;
 mod swarm;
 mod swarm_usage;
 mod system;
@@ -97,6 +98,7 @@ impl Fake {
             remote: self.clone(),
             secrets: self.clone(),
             services: self.clone(),
+            stack_files: self.clone(),
             swarm: self.clone(),
             swarm_usage: self.clone(),
             system: self.clone(),

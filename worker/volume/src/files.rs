@@ -1,0 +1,107 @@
+//! Reads and edits the files in a stack's plain local volume, for a client that keeps a project's files there.
+//!
+//! Services control the volume's content, and may change it at any time. [`tree`] therefore has the kernel resolve every
+//! path without symlinks, and opens only regular files and directories. [`plan`] checks a request's edits without changing
+//! anything, [`staging`] receives the new files, and [`edit`] puts them in place.
+//!
+//! Owners are the IDs on disk. They are also those that a container sees under `--userns-remap`, which maps plain volumes.
+
+mod edit;
+mod error;
+mod plan;
+mod staging;
+mod state;
+mod tree;
+
+use std::os::fd::OwnedFd;
+
+use shoal_collections::SortedMap;
+use shoal_proto::model::{RecordedVolume, STACK_LABEL, Timestamp};
+
+use super::{Volume, VolumeError, Volumes};
+pub(super) use edit::EditTurns;
+pub use error::FilesError;
+pub use state::{Depth, FileEdit, FileKind, FileState};
+use tree::Tree;
+
+/// The files of one volume. All methods block.
+#[derive(Debug)]
+pub struct VolumeFiles {
+    volumes: Volumes,
+    volume: Volume,
+    tree: Tree,
+}
+
+impl Volumes {
+    /// Opens the files of one of a stack's volumes. `recorded` is what the managers know of it.
+    ///
+    /// # Errors
+    /// Fails if the volume is missing, is not the stack's, is not a plain local one, or does not have the recorded data.
+    pub fn open_files(&self, name: &str, stack: &str, recorded: RecordedVolume) -> Result<VolumeFiles, FilesError> {
+        let volume = match self.inspect(name) {
+            Err(VolumeError::NotFound(_)) => return Err(self.explain_absence(name, recorded)),
+            found => found?,
+        };
+        if volume.labels.get(STACK_LABEL).is_none_or(|owner| owner != stack) {
+            return Err(FilesError::OtherStack { name: name.to_owned(), stack: stack.to_owned() });
+        }
+        if !volume.options.is_empty() {
+            return Err(FilesError::NotPlain(name.to_owned()));
+        }
+        let tree = Tree::open(&volume.mountpoint)?;
+        if let Some(fault) = recorded.fault(self.identify(name)?)
+            && !self.was_removed(recorded)
+        {
+            return Err(FilesError::Fault { name: name.to_owned(), fault });
+        }
+        Ok(VolumeFiles { volumes: self.clone(), volume, tree })
+    }
+
+    /// A client takes a missing volume for one that has yet to be filled, so lost data must not look the same.
+    fn explain_absence(&self, name: &str, recorded: RecordedVolume) -> FilesError {
+        if matches!(self.shared.records.get(name), Ok(Some(_))) {
+            return FilesError::NotPlain(name.to_owned());
+        }
+        match recorded.fault(None) {
+            Some(fault) if !self.was_removed(recorded) => FilesError::Fault { name: name.to_owned(), fault },
+            Some(_) | None => VolumeError::NotFound(name.to_owned()).into(),
+        }
+    }
+
+    /// Returns whether the recorded data was removed on purpose, which the managers have yet to learn.
+    fn was_removed(&self, recorded: RecordedVolume) -> bool {
+        recorded.identity.is_some_and(|identity| self.shared.report.borrow().removed.contains(&identity))
+    }
+}
+
+impl VolumeFiles {
+    #[must_use]
+    pub fn created_at(&self) -> Timestamp {
+        self.volume.created_at
+    }
+
+    /// Describes those of the paths that exist.
+    ///
+    /// # Errors
+    /// Fails if a path is invalid, or if there are too many files or they take too long to read.
+    pub fn describe(&self, paths: &[String], depth: Depth) -> Result<SortedMap<String, FileState>, FilesError> {
+        paths.iter().try_for_each(|path| state::check_path(path))?;
+        self.tree.describe_all(paths, depth)
+    }
+
+    /// Returns an `O_PATH` descriptor of the directory that contains a path, and the path's name there. The root is `.`
+    /// in itself.
+    ///
+    /// # Errors
+    /// Fails if the path is invalid or does not exist.
+    pub fn locate<'a>(&self, path: &'a str) -> Result<(OwnedFd, &'a str), FilesError> {
+        state::check_path(path)?;
+        if self.tree.find(path)?.is_none() {
+            return Err(FilesError::NoSuchPath(path.to_owned()));
+        }
+        self.tree.parent(path).map_err(|error| FilesError::file("open", path, error))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,185 @@
+//! Applies a request's edits to a volume.
+//!
+//! Everything that can fail for lack of space, or because of what the volume holds, comes before the first change. The
+//! changes are made under the lock that a move needs for its fence and a restore for its rename, so each of those either
+//! sees all of the edits or makes the request fail.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Condvar, Mutex, PoisonError};
+
+use rustix::fs::{AtFlags, FallocateFlags, OFlags, RenameFlags};
+use rustix::io::Errno;
+use shoal_collections::SortedSet;
+
+use super::VolumeFiles;
+use super::error::FilesError;
+use super::plan::{Action, Plan, Step};
+use super::staging::{Staging, set_modified, set_owner_and_mode};
+use super::state::{FileEdit, FileState, split};
+use super::tree::Tree;
+use crate::limits::{EDIT_TURN_TIMEOUT, FILES_MAX, SEPARATE_SYNCS_MAX};
+
+/// Lets one request at a time edit each volume.
+#[derive(Debug, Default)]
+pub(crate) struct EditTurns {
+    edited: Mutex<SortedSet<String>>,
+    finished: Condvar,
+}
+
+struct Turn<'a> {
+    turns: &'a EditTurns,
+    volume: &'a str,
+}
+
+impl EditTurns {
+    fn wait<'a>(&'a self, volume: &'a str) -> Result<Turn<'a>, FilesError> {
+        let edited = self.edited.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.finished.wait_timeout_while(edited, EDIT_TURN_TIMEOUT, |edited| edited.contains(volume));
+        let (mut edited, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        if !edited.insert(volume.to_owned()) {
+            return Err(FilesError::Busy(volume.to_owned()));
+        }
+        Ok(Turn { turns: self, volume })
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.turns.edited.lock().unwrap_or_else(PoisonError::into_inner).remove(self.volume);
+        self.turns.finished.notify_all();
+    }
+}
+
+impl VolumeFiles {
+    /// Applies the edits in order, durably. `contents` holds the new files, in the same order and without separators.
+    ///
+    /// # Errors
+    /// Fails if an edit is invalid or does not find what it expects, the disk is full, or the volume is being moved. Only
+    /// [`FilesError::Partial`] means that anything has changed.
+    pub fn edit(&self, edits: &[FileEdit], contents: &mut dyn Read) -> Result<(), FilesError> {
+        if edits.len() > FILES_MAX {
+            return Err(FilesError::TooManyFiles);
+        }
+        edits.iter().try_for_each(FileEdit::check)?;
+        let _turn = self.volumes.shared.edit_turns.wait(&self.volume.name)?;
+        self.check_current()?;
+        let staging = Staging::create(&self.tree, &self.volume.mountpoint, self.volumes.temporary_path())?;
+        staging.receive(edits, contents)?;
+        let plan = Plan::new(&self.tree, edits)?;
+        plan.parents.clone().try_for_each(|number| staging.add_parent(number))?;
+
+        let names_guard = self.volumes.lock_names();
+        self.check_current()?;
+        plan.check_unchanged(&self.tree)?;
+        plan.steps.iter().try_for_each(|step| prepare(&self.tree, step))?;
+        let applied = plan.steps.iter().try_for_each(|step| apply(&self.tree, &staging.tree, step));
+        drop(names_guard);
+
+        let synced = sync(&self.tree, &plan.steps);
+        applied.and(synced).map_err(|error| FilesError::Partial(Box::new(error)))
+    }
+
+    /// Fails unless the open directory is still the volume's, and will stay so.
+    fn check_current(&self) -> Result<(), FilesError> {
+        let name = &self.volume.name;
+        self.volumes.shared.locks.check_use(name, false)?;
+        let open = rustix::fs::fstat(&self.tree).map_err(|error| FilesError::file("read", "", error))?;
+        let named = self.volume.mountpoint.metadata();
+        let is_same = named.is_ok_and(|named| named.dev() == open.st_dev && named.ino() == open.st_ino);
+        if is_same { Ok(()) } else { Err(FilesError::Replaced(name.clone())) }
+    }
+}
+
+/// Checks that a file can be overwritten, which a running program cannot, and allocates the space by which it grows.
+fn prepare(volume: &Tree, step: &Step<'_>) -> Result<(), FilesError> {
+    let Action::Overwrite { new, .. } = step.action else { return Ok(()) };
+    let file = open_file(volume, step.path, OFlags::WRONLY)?;
+    if new.size == 0 {
+        return Ok(());
+    }
+    match rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, new.size) {
+        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
+        Err(error) => Err(FilesError::file("write", step.path, error)),
+    }
+}
+
+fn apply(volume: &Tree, staging: &Tree, step: &Step<'_>) -> Result<(), FilesError> {
+    let path = step.path;
+    let failed = |error: io::Error| FilesError::file("write", path, error);
+    let (parent, name) = volume.parent(path).map_err(|error| failed(error.into()))?;
+    let outcome = match step.action {
+        Action::Create { staged } => rename_to_free_name(staging, &staged.to_string(), &parent, name),
+        Action::Replace { staged } => rustix::fs::renameat(staging, staged.to_string(), &parent, name),
+        Action::Unlink => rustix::fs::unlinkat(&parent, name, AtFlags::empty()),
+        Action::RemoveDirectory => rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
+        Action::Overwrite { staged, new } => {
+            let source = open_file(staging, &staged.to_string(), OFlags::RDONLY)?;
+            return overwrite(&open_file(volume, path, OFlags::WRONLY)?, &source, new).map_err(failed);
+        }
+        Action::SetAttributes { new } => {
+            let directory = volume.open_directory(path).map_err(|error| failed(error.into()))?;
+            return set_owner_and_mode(&directory, new).map_err(failed);
+        }
+    };
+    match outcome {
+        Ok(()) => Ok(()),
+        Err(Errno::EXIST | Errno::NOTEMPTY | Errno::ISDIR | Errno::NOENT) => Err(FilesError::Changed(path.to_owned())),
+        Err(error) => Err(failed(error.into())),
+    }
+}
+
+/// Does not replace what a service has just created there, if the file system can tell.
+fn rename_to_free_name(from: impl AsFd, staged: &str, to: impl AsFd, name: &str) -> Result<(), Errno> {
+    match rustix::fs::renameat_with(&from, staged, &to, name, RenameFlags::NOREPLACE) {
+        Err(Errno::INVAL) => rustix::fs::renameat(&from, staged, &to, name),
+        outcome => outcome,
+    }
+}
+
+/// Truncates last, so that the file is never empty and keeps the space that it needs.
+fn overwrite(mut target: &File, source: &File, new: &FileState) -> io::Result<()> {
+    io::copy(&mut source.take(new.size), &mut target)?;
+    target.set_len(new.size)?;
+    set_owner_and_mode(target, new)?;
+    set_modified(target, new)
+}
+
+fn open_file(tree: &Tree, path: &str, access: OFlags) -> Result<File, FilesError> {
+    let entry = tree.find(path)?.ok_or_else(|| FilesError::Changed(path.to_owned()))?;
+    entry.open_file(access).map_err(|error| FilesError::file("open", path, error))
+}
+
+/// Syncs what the steps have changed, apart from the staged entries, which are on disk already.
+fn sync(volume: &Tree, steps: &[Step<'_>]) -> Result<(), FilesError> {
+    let mut directories = SortedSet::new();
+    let mut files = Vec::new();
+    for step in steps {
+        match step.action {
+            Action::Overwrite { .. } => files.push(step.path),
+            Action::SetAttributes { .. } => directories.extend([step.path]),
+            Action::Create { .. } | Action::Replace { .. } | Action::Unlink | Action::RemoveDirectory => {
+                let (parent, _) = split(step.path);
+                directories.insert(parent);
+            }
+        }
+    }
+    if directories.len() + files.len() > SEPARATE_SYNCS_MAX {
+        return rustix::fs::syncfs(volume).map_err(|error| FilesError::file("sync", "", error));
+    }
+    for path in files {
+        // A later step, or a service, may have removed it.
+        let Some(entry) = volume.find(path)?.filter(|entry| entry.metadata.is_file()) else { continue };
+        let synced = entry.open_file(OFlags::RDONLY).and_then(|file| file.sync_all());
+        synced.map_err(|error| FilesError::file("sync", path, error))?;
+    }
+    for path in directories {
+        match volume.open_directory(path).and_then(rustix::fs::fsync) {
+            Ok(()) | Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
+            Err(error) => return Err(FilesError::file("sync", path, error)),
+        }
+    }
+    Ok(())
+}
