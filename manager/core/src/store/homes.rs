@@ -5,7 +5,7 @@ use std::sync::Arc;
 use shoal_proto::model::{Home, HomeId, Id, NodeId, Service, ServiceId, ServiceSpec};
 
 use super::cow_map::CowMap;
-use super::mounts::{host_paths, namespace_owners, shared_volumes};
+use super::mounts::{host_paths, named_group, namespace_owners, shared_volumes};
 use super::{Tables, fold_case};
 
 #[derive(Debug, Clone, Default)]
@@ -23,6 +23,7 @@ enum Link {
     Volume(String),
     PathsOfStack(String),
     NamespacesOf(String),
+    Named { stack: String, group: String },
 }
 
 fn links(spec: &ServiceSpec) -> Vec<Link> {
@@ -34,6 +35,9 @@ fn links(spec: &ServiceSpec) -> Vec<Link> {
     links.extend(shared_volumes(&spec.task).map(|mount| Link::Volume(mount.source.to_owned())));
     if host_paths(&spec.task).next().is_some() {
         links.push(Link::PathsOfStack(spec.stack().unwrap_or_default().to_owned()));
+    }
+    if let Some(group) = named_group(spec) {
+        links.push(Link::Named { stack: spec.stack().unwrap_or_default().to_owned(), group: group.to_owned() });
     }
     links
 }

@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
-use shoal_proto::model::{Mount, MountKind, NodeDescription, NodeId, Task, TaskSpec, VolumeRecord, VolumeStorage};
+use shoal_proto::model::{
+    Mount, MountKind, NodeDescription, NodeId, ServiceSpec, Task, TaskSpec, VolumeRecord, VolumeStorage,
+};
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
+use shoal_syntax::label::HOME_GROUP;
 use shoal_syntax::namespaces::Namespaces;
 
 use super::Tables;
@@ -99,6 +102,11 @@ pub(crate) fn has_anonymous_volume(spec: &TaskSpec) -> bool {
 /// Returns the names of the services whose namespaces the tasks join.
 pub(crate) fn namespace_owners(spec: &TaskSpec) -> impl Iterator<Item = &str> {
     Namespaces::from_labels(&spec.container.labels).unwrap_or_default().services()
+}
+
+/// Returns the value of `shoal.home.group`, by which services of one stack share a home without sharing data.
+pub(crate) fn named_group(spec: &ServiceSpec) -> Option<&str> {
+    spec.labels.get(HOME_GROUP).map(|name| name.trim()).filter(|name| !name.is_empty())
 }
 
 /// Each host has its own of these, so they tie a service to no node and to no other service.

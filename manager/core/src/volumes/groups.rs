@@ -19,11 +19,11 @@ use crate::names::{display_name, name_list};
 use crate::plan::Step;
 use crate::plan::tasks::sample_task;
 use crate::store::mounts::{
-    data_paths, host_paths, is_mounted, local_mounts, namespace_owners, overlap, shared_volumes,
+    data_paths, host_paths, is_mounted, local_mounts, named_group, namespace_owners, overlap, shared_volumes,
 };
 use crate::store::{Tables, fold_case};
 
-/// The services with a home that are joined by local volumes, host paths or namespaces.
+/// The services with a home that are joined by local volumes, host paths, namespaces or `shoal.home.group`.
 #[derive(Debug)]
 pub(crate) struct Group<'a> {
     pub(crate) tables: &'a Tables,
@@ -204,7 +204,9 @@ fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let share_path = host_paths(&one.task).any(|own| {
         host_paths(&other.task).any(|path| (own.is_writable || path.is_writable) && overlap(own.source, path.source))
     });
-    share_volume || (share_path && one.stack() == other.stack()) || joins(one, other) || joins(other, one)
+    let share_name = named_group(one).is_some() && named_group(one) == named_group(other);
+    let share_stack = one.stack() == other.stack();
+    share_volume || (share_stack && (share_path || share_name)) || joins(one, other) || joins(other, one)
 }
 
 /// Returns whether tasks with these specs write to the same volume or host path if they run on one node.
