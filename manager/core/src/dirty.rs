@@ -188,7 +188,11 @@ impl Dirty {
             self.schedule |= after.status.state == TaskState::Pending;
             // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
             let error_changed = before.status.error != after.status.error;
-            if error_changed && tables.service(task.service).is_some_and(|service| service.is_updating()) {
+            // Under Compose, it goes on once the container has started.
+            let has_started = before.status.pid.is_none() && after.status.pid.is_some();
+            if (error_changed || has_started)
+                && tables.service(task.service).is_some_and(|service| service.is_updating())
+            {
                 self.services.insert(task.service);
             }
             return;

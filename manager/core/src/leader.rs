@@ -25,8 +25,8 @@ mod verification;
 
 use std::collections::VecDeque;
 
-use shoal_collections::SortedMap;
-use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, SecretOrConfigId, ServiceId, Timestamp};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, RevisionId, SecretOrConfigId, ServiceId, Timestamp};
 
 use crate::dirty::{Dirty, Sweep};
 use crate::dispatch::{Dispatcher, DriverResponse};
@@ -96,6 +96,8 @@ pub(crate) struct LeaderState {
     timers: SortedMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     releases_due: Timestamp,
+    /// The releases that advance before their next poll, because something that they wait for has changed.
+    woken_releases: SortedSet<RevisionId>,
     protection: crate::backups::controller::Controller,
     traffic: crate::traffic::controller::Controller,
     floating: crate::floating::controller::Controller,
@@ -193,6 +195,7 @@ impl LeaderState {
             timers: SortedMap::new(),
             full_pass_at: now + FULL_PASS_PERIOD,
             releases_due: now,
+            woken_releases: SortedSet::new(),
             protection: Default::default(),
             closed_sessions: Vec::new(),
             batching_since: None,

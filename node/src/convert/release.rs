@@ -20,15 +20,16 @@ pub fn release_policy(options: &ReleaseOptions) -> ReleasePolicy {
         is_atomic: options.atomic,
         keeps_secrets: options.keep_secrets,
         keeps_failed: options.keep_failed,
-        monitor: Duration::from_nanos(options.monitor),
+        is_compose: options.compose,
+        monitor: if options.compose { Duration::ZERO } else { Duration::from_nanos(options.monitor) },
         timeout: (options.timeout > 0).then(|| Duration::from_nanos(options.timeout)),
     }
 }
 
 #[must_use]
 pub fn one_off(spec: OneOffSpec) -> OneOff {
-    let OneOffSpec { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes: _ } = spec;
-    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin }
+    let OneOffSpec { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes } = spec;
+    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes }
 }
 
 #[must_use]

@@ -59,6 +59,10 @@ pub struct ReleasePolicy {
     /// A first release that fails is not reverted. A stored revision has this only if it is a first release.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_failed: bool,
+    /// As in `docker compose up --detach`, it succeeds once the containers have started. It is not atomic, and has no
+    /// monitoring period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_compose: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +154,9 @@ pub struct OneOff {
     pub privileged: bool,
     pub tty: bool,
     pub open_stdin: bool,
+    /// It gets anonymous volumes in place of those with the label `shoal.anonymous`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fresh_volumes: bool,
 }
 
 /// A request for a new revision.

@@ -24,6 +24,7 @@ const ATOMIC: ReleasePolicy = ReleasePolicy {
     timeout: None,
     keeps_secrets: false,
     keeps_failed: false,
+    is_compose: false,
 };
 
 fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {

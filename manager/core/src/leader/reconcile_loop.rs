@@ -15,7 +15,7 @@ use crate::reconcile::allocator::AllocatorCursor;
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::{ca_rotation, execute, node_status};
 use crate::reconcile_round::{ReconcileFn, ReconcileTarget, run_round, slots_to_examine};
-use crate::releases::advance::advance_release;
+use crate::releases::advance::{advance_release, advance_woken_release, release_to_wake};
 use crate::store::{Change, Tables};
 
 /// The leader state as the target of a reconcile round, with the Raft node that takes its proposals.
@@ -108,10 +108,12 @@ impl LeaderState {
         self.protection.advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
+            self.advance_woken_releases();
             // A lost holder is replaced even while the log is behind.
             self.advance_floating();
             let behind = raft_node.next_index().saturating_sub(raft_node.applied()) > PROPOSALS_IN_FLIGHT;
-            if self.dirty.is_empty() || behind || self.effort >= ITERATION_WORK {
+            let is_idle = self.dirty.is_empty() && self.woken_releases.is_empty();
+            if is_idle || behind || self.effort >= ITERATION_WORK {
                 return Ok(());
             }
             let mut dirty = std::mem::take(&mut self.dirty);
@@ -150,6 +152,14 @@ impl LeaderState {
             advance_release(&mut self.pending_state, &mut self.random, revision)
         });
         self.releases_due = pauses.min().map_or(self.now, |pause| self.now + pause);
+    }
+
+    fn advance_woken_releases(&mut self) {
+        while let Some(revision) = self.woken_releases.pop_first() {
+            self.prepare_command();
+            advance_woken_release(&mut self.pending_state, &mut self.random, revision);
+        }
+        self.absorb_changes();
     }
 
     /// Marks the work that is due because time has passed.
@@ -195,6 +205,7 @@ impl LeaderState {
                 }
                 _ => {}
             }
+            self.woken_releases.extend(release_to_wake(self.pending_state.tables(), &change));
             self.protection.on_change(&change);
             self.floating.on_change(&change);
             self.traffic.on_change(&change, self.pending_state.tables(), self.now);

@@ -39,3 +39,10 @@ pub(crate) const WATCHED_HISTORY: usize = 3;
 /// How long a task without a health check may need before it listens. A release accepts other services' exits for as
 /// long. The first start of MySQL, which creates its files, takes up to a minute on a slow disk.
 pub(crate) const UNCHECKED_START: Duration = Duration::from_secs(90);
+
+/// How long a release of Compose waits for a node to take a task. Compose fails at once if a port is taken, but in a swarm
+/// the obstacle may be a node that is reconnecting.
+pub(crate) const PLACEMENT_WAIT: Duration = Duration::from_secs(10);
+
+/// The time after a task's end in which the scheduler uses the room that it has left.
+pub(crate) const PLACEMENT_SETTLE: Duration = Duration::from_millis(200);

@@ -1,12 +1,14 @@
 //! Decides whether a service has reached its spec, whether the services that it depends on have, and what a routed task
 //! must do to be ready.
 
+pub(crate) mod compose;
+
 use std::sync::Arc;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    Condition, EntryStage, NodeState, ReleaseFailure, RevisionState, RouteCheck, RunOutcome, Service, ServiceMode,
-    ServiceSpec, Task, TaskState, Timestamp, UpdateState,
+    Condition, EntryStage, NodeId, NodeState, ReleaseFailure, RevisionState, RouteCheck, RunOutcome, Service,
+    ServiceMode, ServiceSpec, StackRevision, Task, TaskState, Timestamp, UpdateState,
 };
 
 use super::job;
@@ -35,13 +37,8 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     if service.skips_tasks() {
         return Readiness::Ready;
     }
-    if let Some(status) = &service.update_status
-        && matches!(status.state, UpdateState::Paused | UpdateState::RollbackPaused)
-    {
-        return Readiness::Failed(
-            last_failure(tables, service, status.started_at)
-                .unwrap_or_else(|| failure(&service.spec.name, &status.message)),
-        );
+    if let Some(cause) = paused_update(tables, service) {
+        return Readiness::Failed(cause);
     }
     if let (Some(_), Some(status)) = (&service.canary, &service.update_status)
         && (service.is_asleep() || service.mode().replicas() != Some(0))
@@ -53,10 +50,9 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     }
     let mut ready = 0;
     let mut obstacle = String::new();
-    let takes_tasks = |node| tables.node(node).is_some_and(|node| accepts_tasks(node) && is_eligible(service, node));
     for (slot, tasks) in tables.service_slots(service.id) {
         let Some(newest) = tasks.last() else { continue };
-        if matches!(slot, Slot::Node(node) if !takes_tasks(node)) {
+        if matches!(slot, Slot::Node(node) if !takes_tasks(tables, service, node)) {
             continue;
         }
         let has_completed =
@@ -86,9 +82,23 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     }
     let wanted = match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
-        _ => tables.nodes().filter(|node| takes_tasks(node.id)).count() as u64,
+        _ => tables.nodes().filter(|node| takes_tasks(tables, service, node.id)).count() as u64,
     };
     if ready >= wanted { Readiness::Ready } else { Readiness::Pending(format!("{ready}/{wanted} ready{obstacle}")) }
+}
+
+/// Returns why the service's update or rollback is paused, if it is.
+fn paused_update(tables: &Tables, service: &Service) -> Option<ReleaseFailure> {
+    let status = service.update_status.as_ref()?;
+    if !matches!(status.state, UpdateState::Paused | UpdateState::RollbackPaused) {
+        return None;
+    }
+    last_failure(tables, service, status.started_at).or_else(|| Some(failure(&service.spec.name, &status.message)))
+}
+
+/// Returns whether a global service should have a task on the node now.
+fn takes_tasks(tables: &Tables, service: &Service, node: NodeId) -> bool {
+    tables.node(node).is_some_and(|node| accepts_tasks(node) && is_eligible(service, node))
 }
 
 /// Returns what the task's worker must check, if its service has routes.
@@ -198,8 +208,23 @@ pub(crate) fn release_stage(tables: &Tables, stack: Option<&str>, name: &str) ->
     (revision.state == RevisionState::Applying && entry.after.is_some() && !entry.is_applied()).then_some(entry.stage)
 }
 
+/// Returns the last revision that has changed the service, or was to, if that is a release of Compose.
+fn last_compose_release(tables: &Tables, spec: &ServiceSpec) -> Option<Arc<StackRevision>> {
+    let mut revisions = tables.stack_revisions(spec.stack()?).into_iter();
+    let last = revisions.rfind(|revision| tables.entry_named(revision.id, &spec.name).is_some())?;
+    last.policy.is_compose.then_some(last)
+}
+
 /// Returns the state of the first service that `spec` depends on, directly or not, and that is not ready.
 pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
+    let compose_release = last_compose_release(tables, spec);
+    // Under Compose, only the next command starts what a failed one has left.
+    if let Some(release) = compose_release.as_ref().filter(|release| release.state == RevisionState::Failed)
+        && tables.entry_named(release.id, &spec.name).is_some_and(|entry| !entry.is_applied())
+    {
+        let not_released = || failure(&spec.name, "it was not released");
+        return Readiness::Failed(release.failure.clone().unwrap_or_else(not_released));
+    }
     let mut open = spec.dependencies().unwrap_or_default();
     let mut seen = SortedSet::new();
     while let Some((name, condition)) = open.pop() {
@@ -212,7 +237,11 @@ pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
             return Readiness::Pending(format!("waiting for {name}, which does not exist"));
         };
 
-        match readiness(tables, service, condition) {
+        let state = match &compose_release {
+            Some(release) => compose::dependency(tables, service, condition, release.meta.created_at),
+            None => readiness(tables, service, condition),
+        };
+        match state {
             Readiness::Ready if seen.insert(service.id) => open.extend(service.spec.dependencies().unwrap_or_default()),
             Readiness::Ready => {}
             Readiness::Pending(detail) => return Readiness::Pending(format!("waiting for {name} ({detail})")),

@@ -18,6 +18,7 @@ use shoal_proto::model::{
 };
 
 use super::early_exits;
+use super::readiness::compose::{has_running_container, is_unmonitored};
 use super::readiness::{has_closed_route, has_unchecked_route};
 use super::restart_policy::is_finished;
 use super::scheduler::{exclusive_conflict, fits_after};
@@ -61,6 +62,7 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         started: Timestamp::default(),
         is_released: early_exits::applied_entry(tables, service).is_some(),
         may_exit_early: early_exits::may_exit_early(tables, service),
+        is_unmonitored: is_unmonitored(tables, service),
         is_proven: slots.iter().any(|slot| slot.has_stable_task(config, now)),
         slots,
     };
@@ -163,6 +165,8 @@ struct Update<'a> {
     /// The update is part of an atomic release.
     is_released: bool,
     may_exit_early: bool,
+    /// As in Compose, a slot is done once its container has started, and no exit after that is a failure.
+    is_unmonitored: bool,
     /// A new task has passed the monitor period.
     is_proven: bool,
     slots: Vec<SlotView<'a>>,
@@ -239,6 +243,10 @@ impl<'a> SlotView<'a> {
         if self.is_recovering(update) {
             return true;
         }
+        let has_started = self.current.iter().any(|task| has_running_container(task));
+        if update.is_unmonitored && has_started && update.config.delay.is_zero() {
+            return false;
+        }
         match self.ran_or_exited_at(update) {
             None => !self.has_running_new_task() && self.tasks.last().is_some_and(|newest| is_live(newest)),
             Some(at) => update.now < at + update.config.delay,
@@ -264,7 +272,8 @@ impl<'a> SlotView<'a> {
             || is_finished(update.service, &self.tasks) && self.tasks.last().is_some_and(|newest| has_failed(newest));
         let is_accepted = |task: &Task| {
             let is_retried = update.may_exit_early && early_exits::was_started(task) && !has_given_up();
-            is_retried || (update.is_released && !has_failed(task))
+            let has_started = update.is_unmonitored && early_exits::was_started(task);
+            is_retried || has_started || (update.is_released && !has_failed(task))
         };
         self.new_tasks(update).find(|task| is_failure(update.config, task) && !is_accepted(task))
     }
@@ -373,7 +382,8 @@ impl Update<'_> {
             Some(running.status.timestamp + self.config.monitor)
         };
         let is_rollback = update_state(self.service) == Some(UpdateState::RollbackStarted);
-        if is_rollback || self.is_proven || self.config.failure_action == FailureAction::Continue {
+        let ignores_exits = self.is_unmonitored || self.config.failure_action == FailureAction::Continue;
+        if is_rollback || self.is_proven || ignores_exits {
             return Vec::new();
         }
         let is_watched = |slot: &&SlotView<'_>| {
@@ -533,7 +543,9 @@ impl Update<'_> {
     /// Completes the update once the monitor period has passed.
     fn complete(&self, rolling_back: bool, plan: &mut Plan) {
         let last = self.slots.iter().filter_map(|slot| slot.ran_or_exited_at(self)).max().unwrap_or(self.started);
-        let monitor_period = if self.config.delay >= self.config.monitor {
+        let monitor_period = if self.is_unmonitored {
+            Duration::ZERO
+        } else if self.config.delay >= self.config.monitor {
             self.config.delay + Duration::from_secs(1)
         } else {
             self.config.monitor

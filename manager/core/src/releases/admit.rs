@@ -74,6 +74,10 @@ fn try_out(
     reports: &ReportedVolumes,
     release: &Release,
 ) -> Result<RevisionView, ControlError> {
+    if release.policy.is_compose && release.policy.is_atomic {
+        let text = "a release with the option Compose is never reverted: remove Atomic or Compose";
+        return Err(ControlError::new(ControlErrorKind::Invalid, text));
+    }
     let before = copy.tables().clone();
     let mut admitted = store(&mut copy, &mut random, release)?;
     homes::settle(&mut copy, &mut random, reports, release, &mut admitted)?;
@@ -92,7 +96,7 @@ fn try_out(
     for (entry, spec) in changed() {
         direct::check_labels(copy.tables(), entry.before.as_deref(), spec)
             .map_err(|error| in_service(&entry.name, error))?;
-        if release.policy.is_atomic {
+        if release.policy.is_atomic || release.policy.is_compose {
             check_dependencies_exist(copy.tables(), &entry.name, spec)?;
         }
         for hook in &entry.hooks {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Condition, ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionState, StackRevision,
+    Condition, ControlError, EntryStage, ReleaseFailure, RevisionEntry, RevisionId, RevisionState, STACK_LABEL,
+    StackRevision,
 };
 
 use super::apply::{self, Direction};
@@ -18,15 +19,14 @@ use crate::objects::secrets::reinstate;
 use crate::random::Random;
 use crate::reconcile::readiness::{Readiness, failure, last_failed_task, readiness};
 use crate::rotation::{keep_secrets, returning_secrets};
-use crate::store::{PendingState, Tables};
+use crate::store::{Change, PendingState, Tables};
 
 /// Takes the steps that are possible now. Returns how long to wait before the next call.
 pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) -> Duration {
     let tables = pending.tables();
     let Some(revision) = tables.revision(id).cloned() else { return RELEASE_POLL };
     let entries = tables.entries_of(id);
-    let services = entries.iter().filter_map(|entry| tables.service_named(&entry.name));
-    let tasks: usize = services.map(|service| tables.service_task_count(service.id)).sum();
+    let tasks = task_count(tables, &entries);
     let elapsed = pending.now().since(revision.since);
     let mut step = ReleaseStep { pending, random, revision: &revision, entries: &entries, elapsed };
     if revision.state == RevisionState::Reverting {
@@ -41,6 +41,32 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
     }
     let periods = tasks / RELEASE_POLL_TASKS + if elapsed > RELEASE_STALLED_AFTER { 10 } else { 1 };
     RELEASE_POLL.saturating_mul(u32::try_from(periods).unwrap_or(u32::MAX))
+}
+
+/// Returns the release of Compose that may get further because of a change. Its client waits for fractions of a second,
+/// so it does not wait for the next poll.
+pub(crate) fn release_to_wake(tables: &Tables, change: &Change) -> Option<RevisionId> {
+    let revision = match change {
+        Change::Task(task) => tables.active_revision(task.after.as_ref()?.service_labels.get(STACK_LABEL)?)?,
+        Change::Service(service) => tables.active_revision(service.after.as_ref()?.spec.stack()?)?,
+        Change::RevisionEntry(entry) => tables.revision(entry.after.as_ref()?.revision)?,
+        _ => return None,
+    };
+    revision.policy.is_compose.then_some(revision.id)
+}
+
+/// Advances a release between two polls, unless it is so large that examining it after every change would be slow.
+pub(crate) fn advance_woken_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) {
+    let tables = pending.tables();
+    let is_active = tables.revision(id).is_some_and(|revision| revision.state.is_active());
+    if is_active && task_count(tables, &tables.entries_of(id)) < RELEASE_POLL_TASKS {
+        advance_release(pending, random, id);
+    }
+}
+
+fn task_count(tables: &Tables, entries: &[Arc<RevisionEntry>]) -> usize {
+    let services = entries.iter().filter_map(|entry| tables.service_named(&entry.name));
+    services.map(|service| tables.service_task_count(service.id)).sum()
 }
 
 /// Describes the replaced secrets in the specs that a revert returns to.
@@ -88,6 +114,14 @@ impl ReleaseStep<'_> {
                 self.fail(Some(entry), failure(&entry.name, &error.message));
             }
         }
+        if policy.is_compose {
+            let tables = self.pending.tables();
+            let now = self.pending.now();
+            if let Some(cause) = unready.iter().find_map(|(entry, _)| progress::unplaceable(tables, entry, now)) {
+                self.fail(None, cause);
+                return self.give_up();
+            }
+        }
         // Those that only wait for others are not the cause.
         let slowest = unready.iter().min_by_key(|(entry, _)| entry.stage == EntryStage::Waiting);
         let is_applying = state == RevisionState::Applying;
@@ -99,6 +133,8 @@ impl ReleaseStep<'_> {
         }
         if has_failed {
             self.give_up();
+        } else if policy.is_compose {
+            set_state(self.pending, id, RevisionState::Succeeded);
         } else if is_applying {
             set_state(self.pending, id, RevisionState::Monitoring);
         } else {

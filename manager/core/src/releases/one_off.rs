@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    CONFINED, ControlError, ControlReply, EndpointMode, EndpointSpec, HealthCheck, Labels, LogDriver, ONE_OFF_OF,
-    OneOff, ResourceReservations, RestartCondition, RestartPolicy, STACK_LABEL, Service, ServiceId, ServiceMode,
-    ServiceSpec, WAIT_FOR_VOLUMES,
+    CONFINED, ControlError, ControlReply, EndpointMode, EndpointSpec, HealthCheck, Labels, LogDriver, Mount, MountKind,
+    ONE_OFF_OF, OneOff, ResourceReservations, RestartCondition, RestartPolicy, STACK_LABEL, Service, ServiceId,
+    ServiceMode, ServiceSpec, WAIT_FOR_VOLUMES,
 };
-use shoal_syntax::label::{HOME, PRIVILEGED};
+use shoal_syntax::label::{ANONYMOUS, HOME, PRIVILEGED};
 
 use super::apply;
 use super::canary::UpdateKind;
@@ -94,7 +94,7 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     // It must fit beside the service's task on the node that has their volumes.
     task.resources.reservations = ResourceReservations::default();
     task.networks.iter_mut().for_each(|network| network.aliases.clear());
-    let OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin } = one_off;
+    let OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes } = one_off;
     let container = &mut task.container;
     if !image.is_empty() {
         task.placement.platforms.clear();
@@ -124,6 +124,9 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     if *privileged {
         container.labels.insert(PRIVILEGED.to_owned(), "true".to_owned());
     }
+    if *fresh_volumes {
+        container.mounts.iter_mut().filter(|mount| mount.replaces_anonymous()).for_each(make_anonymous);
+    }
     container.tty = *tty;
     container.open_stdin = *open_stdin;
     container.health_check = Some(HealthCheck { test: vec!["NONE".to_owned()], ..HealthCheck::default() });
@@ -143,6 +146,14 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
         mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         endpoint: EndpointSpec { mode: EndpointMode::DnsRoundRobin, ports: Vec::new() },
         ..ServiceSpec::default()
+    }
+}
+
+/// Turns a volume that stands for an anonymous one into a real one, which is deleted with its container.
+fn make_anonymous(mount: &mut Mount) {
+    if let MountKind::Volume { source, options } = &mut mount.kind {
+        source.clear();
+        options.labels.remove(ANONYMOUS);
     }
 }
 

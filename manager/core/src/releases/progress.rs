@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, StackRevision, Task, Timestamp,
-    UpdateState,
+    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, StackRevision, Task, TaskState,
+    Timestamp, UpdateState,
 };
 
+use crate::limits::{PLACEMENT_SETTLE, PLACEMENT_WAIT};
 use crate::plan::backoff;
-use crate::predicates::{exited_on_its_own, has_run_for, is_current, is_live};
+use crate::predicates::{exited_on_its_own, has_run_for, is_current, is_live, is_stopping};
 use crate::reconcile::early_exits::{is_fatal, may_exit_early, tolerates_failures};
 use crate::reconcile::readiness::{
-    Readiness, dependencies, failure, last_failed_task, last_failure, readiness, task_failure,
+    Readiness, compose, dependencies, failure, last_failed_task, last_failure, readiness, task_failure,
 };
 use crate::store::Tables;
 
@@ -54,6 +55,9 @@ fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, sinc
             last_failure(tables, service, since).unwrap_or_else(|| failure(&service.spec.name, &status.message)),
         );
     }
+    if revision.policy.is_compose {
+        return compose::started(tables, service);
+    }
     if may_exit_early(tables, service) {
         return with_early_exits(tables, revision, service, since);
     }
@@ -95,6 +99,29 @@ fn of_reverted(tables: &Tables, revision: &StackRevision, service: &Service) -> 
         return Readiness::Pending("restarted".to_owned());
     }
     state
+}
+
+/// Finds a task of the entry that no node takes, although nothing is about to make room for it.
+pub(super) fn unplaceable(tables: &Tables, entry: &RevisionEntry, now: Timestamp) -> Option<ReleaseFailure> {
+    let (service, since) = match entry.stage {
+        EntryStage::Applied(since) => (tables.service_named(&entry.name)?, since),
+        EntryStage::Hook { job, .. } => (tables.service(job)?, entry.meta.updated_at),
+        EntryStage::Waiting | EntryStage::Blocked => return None,
+    };
+    let is_stuck = |task: &&Arc<Task>| {
+        let is_refused = task.status.state < TaskState::Assigned && !task.status.error.is_empty();
+        let has_waited = now.since(since.max(task.meta.created_at)) >= PLACEMENT_WAIT;
+        is_live(task) && is_refused && has_waited && tables.move_holding(task).is_none()
+    };
+    let task = tables.service_tasks(service.id).find(is_stuck)?;
+    let makes_room = |other: &Arc<Task>| {
+        let has_just_ended = other.status.state.is_terminal() && now.since(other.meta.updated_at) < PLACEMENT_SETTLE;
+        has_just_ended || is_stopping(tables, other)
+    };
+    if tables.tasks().any(makes_room) {
+        return None;
+    }
+    Some(ReleaseFailure { task: Some(task.id), ..failure(&entry.name, &task.status.error) })
 }
 
 /// Finds a service that the release has broken without changing it: a task that was stable before the release has

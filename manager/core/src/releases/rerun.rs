@@ -4,24 +4,25 @@ use std::sync::Arc;
 
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
-    Condition, RevisionOrigin, RevisionState, Service, ServiceSpec, StackRevision, StackSpecs, Task, Timestamp,
+    Condition, Release, RevisionOrigin, RevisionState, Service, ServiceSpec, StackRevision, StackSpecs, Task, Timestamp,
 };
 use shoal_syntax::label::SCHEDULE;
 
 use crate::predicates::{has_run_for, is_live};
-use crate::reconcile::readiness::{Readiness, readiness};
+use crate::reconcile::readiness::{Readiness, compose, readiness};
 use crate::store::Tables;
 
 /// Sets the counters of `services`. Returns the services that the release must wait for even if it does not change them.
 pub(super) fn set_counters(
     tables: &Tables,
     now: Timestamp,
-    stack: &str,
+    release: &Release,
     specs: &StackSpecs,
     services: &mut SortedMap<String, Option<ServiceSpec>>,
 ) -> SortedSet<String> {
+    let stack = &release.stack;
     let unfinished = tables.active_revision(stack).filter(|active| active.state != RevisionState::Reverting);
-    let retries = specs.reruns && is_left_failed(tables, stack);
+    let retries = (specs.reruns || release.policy.is_compose) && is_left_failed(tables, stack);
     let mut awaited = SortedSet::new();
     let mut unchanged = SortedSet::new();
     let mut needed = Vec::new();
@@ -31,10 +32,17 @@ pub(super) fn set_counters(
             let entry = unfinished.and_then(|active| tables.entry_named(active.id, &spec.name));
             let planned = entry.and_then(|entry| entry.after.as_deref()).unwrap_or(&service.spec);
             spec.task.force_update = planned.task.force_update;
-            if specs.recreate.contains(&spec.name) || (retries && is_failing(tables, service, now)) {
+            let need = if release.policy.is_compose {
+                need_under_compose(tables, service, retries)
+            } else if retries {
+                need_after_failure(tables, service, now)
+            } else {
+                Need::Nothing
+            };
+            if specs.recreate.contains(&spec.name) || need == Need::NewTasks {
                 force(spec);
             }
-            if retries && readiness(tables, service, Condition::Healthy) != Readiness::Ready {
+            if need != Need::Nothing {
                 awaited.insert(spec.name.clone());
             }
             if spec.task == planned.task {
@@ -57,6 +65,37 @@ pub(super) fn set_counters(
     awaited
 }
 
+/// What a service needs from a release that may not change it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Nothing,
+    /// The release must not succeed before the service is ready.
+    Time,
+    NewTasks,
+}
+
+fn need_after_failure(tables: &Tables, service: &Service, now: Timestamp) -> Need {
+    if is_failing(tables, service, now) {
+        Need::NewTasks
+    } else if readiness(tables, service, Condition::Healthy) == Readiness::Ready {
+        Need::Nothing
+    } else {
+        Need::Time
+    }
+}
+
+/// Compose starts whatever has not started, and leaves a container alone that is unhealthy or keeps restarting. After a
+/// failed release, a service that has given up may be what the others were waiting for.
+fn need_under_compose(tables: &Tables, service: &Service, follows_failure: bool) -> Need {
+    let has_given_up = || matches!(readiness(tables, service, Condition::Healthy), Readiness::Failed(_));
+    match compose::started(tables, service) {
+        Readiness::Failed(_) => Need::NewTasks,
+        Readiness::Ready | Readiness::Pending(_) if follows_failure && has_given_up() => Need::NewTasks,
+        Readiness::Pending(_) => Need::Time,
+        Readiness::Ready => Need::Nothing,
+    }
+}
+
 /// A scheduled job runs only by its schedule.
 fn force(spec: &mut ServiceSpec) {
     if !spec.labels.contains_key(SCHEDULE) {
@@ -64,7 +103,8 @@ fn force(spec: &mut ServiceSpec) {
     }
 }
 
-/// Returns whether the last release that is still in effect was atomic, and yet left some of its changes after a failure.
+/// Returns whether the last release that is still in effect has left some of its changes after a failure, and was
+/// atomic or one of Compose.
 fn is_left_failed(tables: &Tables, stack: &str) -> bool {
     let is_in_effect = |revision: &&Arc<StackRevision>| {
         revision.origin != RevisionOrigin::Direct && revision.state != RevisionState::Reverted
@@ -73,7 +113,7 @@ fn is_left_failed(tables: &Tables, stack: &str) -> bool {
     revisions
         .iter()
         .rfind(is_in_effect)
-        .is_some_and(|last| last.policy.is_atomic && last.state == RevisionState::Failed)
+        .is_some_and(|last| (last.policy.is_atomic || last.policy.is_compose) && last.state == RevisionState::Failed)
 }
 
 /// Returns whether the service has given up, or keeps exiting. One that is only slow to start must not be interrupted.

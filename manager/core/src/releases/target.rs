@@ -72,7 +72,7 @@ pub(super) fn resolve(
         }
     }
     if let ReleaseTarget::Specs(specs) = &release.target {
-        target.awaited = rerun::set_counters(pending.tables(), pending.now(), stack, specs, &mut target.services);
+        target.awaited = rerun::set_counters(pending.tables(), pending.now(), release, specs, &mut target.services);
     }
     Ok(target)
 }

@@ -37,6 +37,7 @@ const V12: FormatVersion = FormatVersion::V12;
 const V13: FormatVersion = FormatVersion::V13;
 const V14: FormatVersion = FormatVersion::V14;
 const V16: FormatVersion = FormatVersion::V16;
+const V17: FormatVersion = FormatVersion::V17;
 
 /// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
 fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
@@ -78,6 +79,8 @@ fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
+        // An older leader would give the task the service's own volumes.
+        Request::RunTask { one_off, .. } if one_off.fresh_volumes => V17,
         Request::PauseHost { .. } => V16,
         Request::GetFloating => FormatVersion::V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
@@ -162,9 +165,11 @@ fn for_allowances(allowances: &Allowances) -> FormatVersion {
 fn for_release(release: &Release) -> FormatVersion {
     let for_policy = for_policy(&release.policy);
     let ReleaseTarget::Specs(specs) = &release.target else { return for_policy };
-    let has_command = specs.services.iter().flat_map(|(_, steps)| steps).any(|step| !step.command.is_empty());
+    let steps = || specs.services.iter().flat_map(|(_, steps)| steps);
+    let has_command = steps().any(|step| !step.command.is_empty());
+    let has_fresh_volumes = steps().any(|step| step.fresh_volumes);
     let is_plain = specs.external_volumes.is_empty() && specs.recreate.is_empty() && !has_command;
-    let for_lists = if is_plain { V7 } else { V13 };
+    let for_lists = newest(&[(has_fresh_volumes, V17), (!is_plain, V13)]);
     let for_services = specs.services.iter().map(|(spec, _)| for_service(spec).max(for_service_labels(spec)));
     for_services.fold(for_policy.max(for_lists), Ord::max)
 }
@@ -200,6 +205,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Certificate { .. } => V8,
         Write::Protection { object, .. } => for_protection(object),
         Write::StackRevision { object, .. } => for_policy(&object.policy),
+        Write::RevisionEntry { object, .. } if object.hooks.iter().any(|step| step.fresh_volumes) => V17,
         Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => V13,
         Write::RevisionEntry { object, .. } => object.specs().map(for_service).fold(V7, Ord::max),
         Write::Service { object, .. } if object.is_held => for_service(&object.spec).max(V7),
@@ -234,7 +240,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 }
 
 fn for_policy(policy: &ReleasePolicy) -> FormatVersion {
-    newest(&[(policy.keeps_failed, V13), (policy.keeps_secrets, V12)]).max(V7)
+    newest(&[(policy.is_compose, V17), (policy.keeps_failed, V13), (policy.keeps_secrets, V12)]).max(V7)
 }
 
 fn for_protection(object: &Protection) -> FormatVersion {

@@ -120,7 +120,7 @@ checked_fields! {
     VolumeUser { service, service_name, stack, slot }
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage, fails_fast, is_kept }
-    ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets, keeps_failed }
+    ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets, keeps_failed, is_compose }
     ReleaseFailure { service, task, reason }
     Certificate {
         id, meta, subject, issuer, issued, order, renew_at, check_at, retry_at, refusals, outages, ordered_at, error,
@@ -148,5 +148,5 @@ checked_fields! {
     ActivityOutcome { at, failures, message, details }
     DataJobSuccess { backup, frozen, sent, warning, identities, missing }
     RouteSpec { routes, strip_prefix, redirect, basic_auth, certificate, allow, max_body, sticky, h2c, middleware }
-    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin }
+    OneOff { image, command, args, user, dir, env, privileged, tty, open_stdin, fresh_volumes }
 }

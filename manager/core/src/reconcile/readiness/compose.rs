@@ -1,0 +1,161 @@
+//! Judges services as `docker compose up` does: a container counts once it has started, whatever becomes of it, and one
+//! that must be healthy fails its dependents as soon as it exits or is unhealthy.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Condition, FailureAction, Service, ServiceMode, Task, TaskState, Timestamp};
+use shoal_syntax::label::COMPOSE_CONTAINER;
+
+use super::{Readiness, failure, last_compose_release, paused_update, readiness, takes_tasks, task_failure};
+use crate::predicates::{exited_on_its_own, is_current, is_live, is_lost};
+use crate::reconcile::early_exits::was_started;
+use crate::store::{Slot, Tables};
+
+/// Begins the status error of a task that keeps running although its health check fails.
+const UNHEALTHY: &str = "unhealthy";
+
+/// Returns whether each slot has started a container with the service's spec, even if that has exited since.
+pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
+    if is_judged_as_usual(service) {
+        return readiness(tables, service, Condition::Started);
+    }
+    let mut count = 0;
+    let mut obstacle = String::new();
+    for slot in slots(tables, service) {
+        if slot.live().any(has_running_container) {
+            count += 1;
+            continue;
+        }
+        match slot.last_exit() {
+            Some(task) if was_started(task) => count += 1,
+            Some(task) => return Readiness::Failed(task_failure(task)),
+            None => {
+                if let Some(task) = slot.live().find(|task| !task.status.error.is_empty()) {
+                    obstacle = format!(": {}", task.status.error);
+                }
+            }
+        }
+    }
+    let wanted = match service.mode() {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => max_concurrent.min(total_completions),
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            tables.nodes().filter(|node| takes_tasks(tables, service, node.id)).count() as u64
+        }
+    };
+    if count >= wanted {
+        return Readiness::Ready;
+    }
+    match paused_update(tables, service) {
+        Some(cause) => Readiness::Failed(cause),
+        None => Readiness::Pending(format!("{count}/{wanted} started{obstacle}")),
+    }
+}
+
+/// Returns whether a dependency meets its condition, in a release that began at `since`.
+pub(super) fn dependency(tables: &Tables, service: &Service, condition: Condition, since: Timestamp) -> Readiness {
+    match condition {
+        Condition::Started => started(tables, service),
+        Condition::Healthy if !service.spec.mode.is_job() && !is_judged_as_usual(service) => {
+            healthy(tables, service, since)
+        }
+        Condition::Healthy | Condition::Completed => readiness(tables, service, condition),
+    }
+}
+
+/// Returns whether the service's rolling update has no monitor period. That must hold after the release has succeeded too,
+/// or an exit would pause an update that was reported as done. A service that asks for a rollback keeps its period.
+pub(crate) fn is_unmonitored(tables: &Tables, service: &Service) -> bool {
+    let spec = &service.spec;
+    if spec.update.failure_action == FailureAction::Rollback || tables.watching_release(spec).is_some() {
+        return false;
+    }
+    spec.task.container.labels.contains_key(COMPOSE_CONTAINER) || last_compose_release(tables, spec).is_some()
+}
+
+/// A task is `Starting` from before its container starts until that is healthy.
+pub(crate) fn has_running_container(task: &Task) -> bool {
+    match task.status.state {
+        TaskState::Starting => task.status.pid.is_some(),
+        state => state == TaskState::Running,
+    }
+}
+
+fn healthy(tables: &Tables, service: &Service, since: Timestamp) -> Readiness {
+    for slot in slots(tables, service) {
+        let is_unhealthy = |task: &&Task| !task.status.state.is_terminal() && task.status.error.starts_with(UNHEALTHY);
+        if let Some(task) = slot.live().find(is_unhealthy) {
+            return failed(task, &task.status.error);
+        }
+        let Some(ended) = slot.last_exit() else { continue };
+        // The replacement of a task that exited before the release gets its chance.
+        let is_replaced = slot.live().any(|task| task.id != ended.id);
+        let has_recovered = slot.live().any(|task| task.status.state == TaskState::Running);
+        if has_recovered || (is_replaced && ended.meta.updated_at < since) {
+            continue;
+        }
+        if ended.status.state == TaskState::Complete {
+            return failed(ended, "it exited with code 0, but another service needs it to be healthy");
+        }
+        return Readiness::Failed(task_failure(ended));
+    }
+    readiness(tables, service, Condition::Healthy)
+}
+
+fn failed(task: &Task, reason: &str) -> Readiness {
+    let mut cause = failure(&task.service_name, reason);
+    cause.task = Some(task.id);
+    Readiness::Failed(cause)
+}
+
+/// Such a service starts no task now, or has a canary that judges itself.
+fn is_judged_as_usual(service: &Service) -> bool {
+    service.spec.is_stopped()
+        || service.is_held
+        || service.skips_tasks()
+        || service.cron_state.is_some()
+        || service.canary.is_some()
+}
+
+/// The tasks of one slot that are not being removed, oldest first.
+struct SlotTasks<'a> {
+    tables: &'a Tables,
+    service: &'a Service,
+    tasks: Vec<&'a Arc<Task>>,
+}
+
+fn slots<'a>(tables: &'a Tables, service: &'a Service) -> Vec<SlotTasks<'a>> {
+    let mut slots = Vec::new();
+    for (slot, mut tasks) in tables.service_slots(service.id) {
+        if matches!(slot, Slot::Node(node) if !takes_tasks(tables, service, node)) {
+            continue;
+        }
+        tasks.retain(|task| task.desired != TaskState::Remove);
+        slots.push(SlotTasks { tables, service, tasks });
+    }
+    slots
+}
+
+impl<'a> SlotTasks<'a> {
+    /// Returns the up-to-date tasks that should run.
+    fn live(&self) -> impl Iterator<Item = &'a Task> {
+        let counts = |task: &&Task| is_live(task) && !is_lost(self.tables, task) && self.is_up_to_date(task);
+        self.tasks.iter().map(|task| &***task).filter(counts)
+    }
+
+    /// Returns the last task that has ended, if it was up to date and was not told to stop.
+    fn last_exit(&self) -> Option<&'a Task> {
+        let is_replacement =
+            |task: &Task| is_live(task) && !task.status.state.is_terminal() && self.is_up_to_date(task);
+        let last = self.tasks.iter().map(|task| &***task).rfind(|task| !is_replacement(task))?;
+        (exited_on_its_own(last) && self.is_up_to_date(last)).then_some(last)
+    }
+
+    fn is_up_to_date(&self, task: &Task) -> bool {
+        if self.service.spec.mode.is_job() {
+            task.job_iteration == self.service.job_iteration
+        } else {
+            is_current(self.tables, self.service, task)
+        }
+    }
+}
