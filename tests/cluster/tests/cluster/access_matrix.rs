@@ -70,7 +70,10 @@ impl Rule {
 }
 
 fn fill(route: &str, parameter: &str) -> String {
-    let mut url = route.replace("{number}", "1").replace("{digest}", &format!("sha256:{:064}", 0));
+    let mut url = route
+        .replace("{number}", "1")
+        .replace("{volume}", "$STACK_cache")
+        .replace("{digest}", &format!("sha256:{:064}", 0));
     while let (Some(start), Some(end)) = (url.find('{'), url.find('}')) {
         url.replace_range(start..=end, parameter);
     }
@@ -165,7 +168,7 @@ configs: {{settings: {{file: ./content}}}}
     let file = swarm.directory().join("stack.yml");
     std::fs::write(&file, text).expect("failed to write the stack file");
     std::fs::write(swarm.directory().join("content"), "text").expect("failed to write the secret");
-    swarm.cli_ok(&format!("stack allow {stack} port={port} api=read-only host={stack}.internal"));
+    swarm.cli_ok(&format!("stack allow {stack} port={port} api=read-only host={stack}.internal bind=/srv/{stack}"));
     swarm.cli_ok(&format!("stack deploy -d -c {} {stack}", file.display()));
     swarm.wait_running(0, &format!("{stack}_web"), 3, &[]);
     let tasks = swarm.wait_running(0, &format!("{stack}_db"), 1, &[]);

@@ -109,6 +109,7 @@ mod userns_remap;
 mod users;
 mod volume_backups;
 mod volume_commands;
+mod volume_files;
 mod volume_plugins;
 mod web_application;
 mod web_application_faults;
