@@ -82,7 +82,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl/values", &["shoal-api", "shoal-syntax"]),
     ("ctl/compose", &["shoal-api", "shoal-syntax", "shoal-values"]),
-    ("ctl/plan", &[]),
+    ("ctl/plan", &["shoal-api", "shoal-compose", "shoal-syntax"]),
     ("ctl", &["shoal-plan", "shoal-compose", "shoal-values", "shoal-api", "shoal-template", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),

@@ -1,0 +1,313 @@
+//! Decides what `down` and `compose rm` remove: which services, which of their networks, secrets and configs, and which
+//! volumes.
+//!
+//! A command touches only what its files name, because other files may describe other services of the same stack. Without
+//! files, the stack's label decides. The project's paths are never among the volumes that `--volumes` deletes.
+
+use shoal_api::types::{Mount, MountType, NodeVolume, Service, ServiceSpec, VolumeRecord};
+use shoal_collections::SortedMap;
+use shoal_compose::STACK_LABEL;
+use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM, ONE_OFF_OF, Value};
+
+use crate::Names;
+
+/// Docker Compose sets it on the volumes that it creates.
+const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
+const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
+/// A slot's number is shorter than the digest that ends the name of a project path's volume.
+const SLOT_DIGITS_MAX: usize = 6;
+
+/// A command that removes services.
+#[derive(Clone, Debug)]
+pub struct Down {
+    pub stack: String,
+    pub target: Target,
+    /// `None` if the command has only the project's name.
+    pub files: Option<Files>,
+    pub deletes: Deletes,
+}
+
+/// The services that a command is for.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// `shoal down`: all of the stack.
+    Stack,
+    /// `shoal compose down`: the named services and those that depend on them, or else all that the files select.
+    Project { named: Names, removes_orphans: bool },
+    /// `shoal compose rm`: exactly these, and none of their named volumes.
+    Services(Names),
+}
+
+/// The data that the flags ask to delete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deletes {
+    pub volumes: bool,
+    /// Also the anonymous volumes that the services had before their present ones.
+    pub earlier_volumes: bool,
+    pub project_files: bool,
+}
+
+/// What the given files say.
+#[derive(Clone, Debug, Default)]
+pub struct Files {
+    /// The services of all profiles.
+    pub services: Names,
+    /// Those of the active profiles, or the named ones with their dependencies.
+    pub selected: Names,
+    pub volumes: Vec<DeclaredVolume>,
+}
+
+/// An entry of the files' `volumes`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeclaredVolume {
+    /// Its name in the swarm, which may be a template.
+    pub name: String,
+    pub is_external: bool,
+    /// A selected service mounts it. Compose ignores the other declarations.
+    pub is_selected: bool,
+}
+
+/// What becomes of one copy of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It is another project's, or no flag asks for its kind.
+    Unrelated,
+    Keep(KeepReason),
+    Delete,
+    /// Its data is gone, and its record would make the next `up` wait for it.
+    Forget,
+}
+
+/// Why a volume of the project stays, although the command deletes data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeepReason {
+    External,
+    NotInFiles,
+    InUse,
+    ProjectPath,
+    EarlierAnonymous,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Named,
+    Anonymous,
+    ProjectPath,
+}
+
+impl Down {
+    /// Returns the services to remove, with their one-off jobs. `needs` has each deployed service's dependencies.
+    #[must_use]
+    pub fn services(&self, deployed: &[Service], needs: &SortedMap<String, Vec<String>>) -> Vec<Service> {
+        let dependents = self.named_with_dependents(needs);
+        let is_removed = |name: &String| match &self.target {
+            Target::Stack => true,
+            Target::Services(names) => names.contains(name),
+            Target::Project { named, removes_orphans } => {
+                // A service of an inactive profile is in the files, and so is no orphan.
+                let is_orphan = !self.is_in_files(name);
+                let is_asked_for = if named.is_empty() { self.is_selected(name) } else { dependents.contains(name) };
+                is_asked_for || (is_orphan && *removes_orphans)
+            }
+        };
+        deployed.iter().filter(|service| is_removed(owner(&service.spec))).cloned().collect()
+    }
+
+    /// Compose removes a service's dependents too, but only those that the command has selected anyway.
+    fn named_with_dependents(&self, needs: &SortedMap<String, Vec<String>>) -> Names {
+        let Target::Project { named, .. } = &self.target else { return Names::new() };
+        let mut names = named.clone();
+        loop {
+            let dependent = needs.iter().find(|(name, needed)| {
+                !names.contains(*name) && self.is_selected(name) && needed.iter().any(|other| names.contains(other))
+            });
+            let Some((name, _)) = dependent else { return names };
+            names.insert(name.clone());
+        }
+    }
+
+    fn is_in_files(&self, service: &String) -> bool {
+        self.files.as_ref().is_none_or(|files| files.services.contains(service))
+    }
+
+    fn is_selected(&self, service: &String) -> bool {
+        self.files.as_ref().is_none_or(|files| files.selected.contains(service))
+    }
+
+    /// Decides about a volume once the `removed` services are gone. `remaining` has the services of all stacks.
+    #[must_use]
+    pub fn fate(&self, volume: &NodeVolume, removed: &[Service], remaining: &[Service]) -> Fate {
+        let kind = self.kind(volume, removed);
+        if !self.owns(volume, kind) {
+            return Fate::Unrelated;
+        }
+        let reason = match kind {
+            Kind::ProjectPath if self.deletes.project_files => None,
+            // `rm` is about containers, so nobody expects it to delete more than their anonymous volumes.
+            Kind::ProjectPath | Kind::Named if matches!(self.target, Target::Services(_)) => return Fate::Unrelated,
+            _ if !self.deletes.volumes => return Fate::Unrelated,
+            Kind::ProjectPath => Some(KeepReason::ProjectPath),
+            Kind::Named => self.reason_to_keep_named(volume),
+            Kind::Anonymous => self.reason_to_keep_anonymous(volume, removed),
+        };
+        // A stopped service has no task that a record could name, so the specs count too.
+        let is_in_use =
+            volume.records.iter().any(|record| record.in_use) || remaining.iter().any(|it| mounts(it, volume));
+        match reason {
+            _ if self.declaration(volume).is_some_and(|declared| declared.is_external) => {
+                Fate::Keep(KeepReason::External)
+            }
+            Some(KeepReason::ProjectPath) => Fate::Keep(KeepReason::ProjectPath),
+            _ if is_in_use => Fate::Keep(KeepReason::InUse),
+            Some(reason) => Fate::Keep(reason),
+            None if volume.unlisted => Fate::Forget,
+            None => Fate::Delete,
+        }
+    }
+
+    fn kind(&self, volume: &NodeVolume, removed: &[Service]) -> Kind {
+        if !volume.unlisted {
+            return kind_by_labels(&volume.labels);
+        }
+        // The labels are gone with the data.
+        let mut known = removed.iter().flat_map(volume_mounts).filter(|mount| fits(&mount.source, &volume.name));
+        if let Some(options) = known.find_map(|mount| mount.volume_options.as_ref()) {
+            return kind_by_labels(&options.labels);
+        }
+        if self.declaration(volume).is_some() {
+            return Kind::Named;
+        }
+        let last_word = volume.name.rsplit('-').next().unwrap_or_default();
+        let ends_with_slot = last_word.len() <= SLOT_DIGITS_MAX && last_word.parse::<u64>().is_ok();
+        if ends_with_slot { Kind::Anonymous } else { Kind::ProjectPath }
+    }
+
+    fn owns(&self, volume: &NodeVolume, kind: Kind) -> bool {
+        if let Some(project) = volume.labels.get(STACK_LABEL).or(volume.labels.get(COMPOSE_PROJECT_LABEL)) {
+            return *project == self.stack;
+        }
+        let Some(files) = &self.files else { return false };
+        // A template fits many names, so only a label could tell.
+        let is_declared = files.volumes.iter().any(|declared| !declared.is_external && declared.name == volume.name);
+        let is_lost_by_project =
+            |record: &VolumeRecord| (record.node_removed || record.missing) && files.services.contains(&record.service);
+        match kind {
+            Kind::Named => is_declared,
+            Kind::Anonymous | Kind::ProjectPath => volume.unlisted && volume.records.iter().any(is_lost_by_project),
+        }
+    }
+
+    /// Of several declarations that fit, an external one wins, and then a selected one.
+    fn declaration(&self, volume: &NodeVolume) -> Option<&DeclaredVolume> {
+        let declared = self.files.iter().flat_map(|files| &files.volumes);
+        declared.filter(|it| fits(&it.name, &volume.name)).max_by_key(|it| (it.is_external, it.is_selected))
+    }
+
+    fn reason_to_keep_named(&self, volume: &NodeVolume) -> Option<KeepReason> {
+        let is_asked_for = match (&self.files, &self.target) {
+            (None, _) => true,
+            (Some(_), Target::Stack) => self.declaration(volume).is_some(),
+            (Some(_), Target::Project { .. } | Target::Services(_)) => {
+                self.declaration(volume).is_some_and(|declared| declared.is_selected)
+            }
+        };
+        if is_asked_for { None } else { Some(KeepReason::NotInFiles) }
+    }
+
+    fn reason_to_keep_anonymous(&self, volume: &NodeVolume, removed: &[Service]) -> Option<KeepReason> {
+        // As in Compose, an orphan's volumes stay even if the orphan goes.
+        let is_mounted_now = removed.iter().any(|it| self.is_in_files(owner(&it.spec)) && mounts(it, volume));
+        if is_mounted_now {
+            return None;
+        }
+        let is_of_target = |service: &String| match &self.target {
+            Target::Stack => self.is_in_files(service),
+            Target::Project { named, .. } if named.is_empty() => self.is_selected(service),
+            Target::Project { named, .. } | Target::Services(named) => named.contains(service),
+        };
+        // Without a record, the service is unknown, so only a command for every service may delete the volume.
+        let was_of_target = match volume.records.iter().find(|record| !record.service.is_empty()) {
+            Some(record) => is_of_target(&record.service),
+            None => self.files.is_none() && is_of_target(&String::new()),
+        };
+        let deletes_earlier = self.deletes.earlier_volumes || matches!(self.target, Target::Stack);
+        if !was_of_target {
+            Some(KeepReason::NotInFiles)
+        } else if deletes_earlier {
+            None
+        } else {
+            Some(KeepReason::EarlierAnonymous)
+        }
+    }
+}
+
+/// Returns whether one of a stack's networks, secrets or configs goes with the `removed` services. While other services
+/// of the stack remain, an object that no removed service used may be there for their rollback.
+#[must_use]
+pub fn is_left_over(id: &str, name: &str, removed: &[Service], remaining: &[Service]) -> bool {
+    let is_used_by = |service: &Service| {
+        refers_to(&service.spec, id, name) || service.previous_spec.as_ref().is_some_and(|it| refers_to(it, id, name))
+    };
+    remaining.is_empty() || (removed.iter().any(is_used_by) && !remaining.iter().any(is_used_by))
+}
+
+fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
+    let mut references: Vec<&str> = Vec::new();
+    references.extend(spec.task_template.networks.iter().chain(&spec.networks).map(|network| network.target.as_str()));
+    if let Some(container) = &spec.task_template.container_spec {
+        references.extend(container.secrets.iter().map(|used| used.secret_name.as_str()));
+        references.extend(container.configs.iter().map(|used| used.config_name.as_str()));
+    }
+    // A label may omit the stack's prefix.
+    let prefix = spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_")).unwrap_or_default();
+    let short_name = name.strip_prefix(&prefix).unwrap_or(name);
+    let is_in_label = spec.labels.iter().any(|(key, value)| {
+        let names_an_object =
+            matches!(label::find(key).map(|row| &row.value), Some(Value::Secret(_) | Value::Config(_)));
+        names_an_object && (value == name || value == short_name)
+    });
+    is_in_label || references.contains(&id) || references.contains(&name)
+}
+
+/// Returns the name of the service, or of the one whose one-off job it is.
+fn owner(spec: &ServiceSpec) -> &String {
+    spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)
+}
+
+fn kind_by_labels(labels: &SortedMap<String, String>) -> Kind {
+    if labels.contains_key(FILL_FROM) {
+        Kind::ProjectPath
+    } else if labels.contains_key(ANONYMOUS) {
+        Kind::Anonymous
+    } else {
+        Kind::Named
+    }
+}
+
+fn volume_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
+    let mounts = service.spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    mounts.filter(|mount| mount.kind == Some(MountType::Volume))
+}
+
+/// Returns whether the service's spec mounts the volume, in any slot.
+#[must_use]
+pub fn mounts(service: &Service, volume: &NodeVolume) -> bool {
+    volume_mounts(service).any(|mount| {
+        let source = mount.source.replace("{{.Service.Name}}", &service.spec.name);
+        fits(&source, &volume.name)
+    })
+}
+
+/// Returns whether a name, which may be a template, can expand to `name`.
+fn fits(template: &str, name: &str) -> bool {
+    let Some(((start, _), (_, end))) = template.split_once("{{").zip(template.rsplit_once("}}")) else {
+        return template == name;
+    };
+    let Some(expansion) = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else { return false };
+    // A slot is a number or a node's ID. Anything longer is the name of another volume that begins alike.
+    let is_only_slot = template == format!("{start}{SLOT_TEMPLATE}{end}");
+    !is_only_slot || expansion.chars().all(|it| it.is_ascii_alphanumeric())
+}
+
+#[cfg(test)]
+mod tests;
