@@ -194,6 +194,9 @@ pub(crate) enum Operation {
     Service { service: String },
     #[error("the release continues in the background: see `shoal stack history {stack}`")]
     Release { stack: String },
+    /// A command of `shoal compose` that starts, stops or removes services one after another.
+    #[error("the changes so far stay: see `shoal compose ps --all`")]
+    Project,
     #[error("the move continues in the background")]
     Move,
     /// A backup, a verification, a restore or a failover.

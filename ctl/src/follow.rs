@@ -66,6 +66,14 @@ impl Follow {
         }
     }
 
+    /// Returns the result of `work`, which Ctrl-C abandons.
+    pub(crate) async fn unless_interrupted<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
+        tokio::select! {
+            outcome = work => Ok(outcome),
+            _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),
+        }
+    }
+
     /// Makes one request. After an error that is worth another attempt, it pauses instead of failing.
     async fn attempt(&mut self, started: Instant, request: Step<'_>) -> Result<(), Error> {
         let outcome = tokio::select! {

@@ -15,3 +15,4 @@ pub(crate) use command::{BuilderCommand, ImageCommand, ImageRemoveArgs, ImageSho
 pub(crate) use fetch::{LoadArgs, PullArgs, pull_image};
 pub(crate) use list::ImageListArgs;
 pub(crate) use progress::show_progress;
+pub(crate) use publish::send as push_image;

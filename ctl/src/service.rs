@@ -41,6 +41,7 @@ pub(crate) use logs::print_logs;
 pub(crate) use progress::is_stopped;
 pub(crate) use references::{look_up_image, pin_image, with_tag};
 pub(crate) use run::run_task;
+pub(crate) use stats::print_stats;
 pub(crate) use tasks::{TaskListFlags, render_tasks, slot_or_node};
 pub(crate) use update::set_replicas;
 pub(crate) use watch::{watch_start, watch_without_progress};

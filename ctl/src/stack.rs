@@ -4,6 +4,7 @@
 mod allow;
 mod command;
 mod compose_command;
+mod containers;
 mod deploy;
 mod down;
 mod files;
@@ -16,12 +17,16 @@ mod members;
 mod name;
 mod networks;
 mod one_by_one;
+mod order;
+mod outline;
+mod parallel;
 mod project;
 mod release;
 mod remove;
 mod request;
 mod select;
 mod state;
+mod stop;
 mod up;
 mod wait;
 

@@ -30,6 +30,21 @@ pub(crate) fn waits_for_volume(status: &TaskStatus) -> bool {
     }
 }
 
+/// Recognizes the error of a task whose process has exited, as opposed to one that could not start.
+pub(crate) fn is_exit(error: &str) -> bool {
+    error.starts_with("task: ")
+}
+
+/// Recognizes the error of a task that runs on while its health check fails.
+pub(crate) fn is_unhealthy(error: &str) -> bool {
+    error.starts_with("unhealthy")
+}
+
+/// Recognizes the refusal to remove a network, a secret or a config that something uses.
+pub(crate) fn is_in_use(message: &str) -> bool {
+    message.contains(" is in use by ")
+}
+
 /// Returns what has become of an update's canary, if it had one.
 pub(crate) fn update_reason(status: &UpdateStatus) -> Option<UpdateReason> {
     match status.reason {

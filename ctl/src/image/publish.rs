@@ -72,7 +72,7 @@ pub(super) async fn push(args: PushArgs, client: &Client) -> Result<u8, Error> {
 }
 
 /// Pushes an image, and returns the digest of its manifest.
-pub(super) async fn send(client: &Client, image: &str, all_tags: bool, quiet: bool) -> Result<Option<String>, Error> {
+pub(crate) async fn send(client: &Client, image: &str, all_tags: bool, quiet: bool) -> Result<Option<String>, Error> {
     let (name, tag) = name_and_tag(image)?;
     let call = client.post(format!("/images/{name}/push"), PUSH).query_if("tag", (!all_tags).then_some(&tag));
     let call = call.header(registry_auth::HEADER, registry_auth::for_image(client, image)?);

@@ -80,6 +80,12 @@ impl Row {
         self
     }
 
+    /// Adds a list, for JSON and for templates that range over it.
+    pub(crate) fn with_list(mut self, placeholder: &str, values: Vec<Value>) -> Self {
+        self.0.insert(placeholder.to_owned(), values.into());
+        self
+    }
+
     fn text(&self, placeholder: &str) -> String {
         match self.0.get(placeholder) {
             Some(Value::Bool(flag)) => flag.to_string(),

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -39,11 +40,29 @@ pub(crate) enum Screen {
 
 type PrintLine = fn(&str) -> Result<(), Error>;
 
+/// Less progress than a terminal could show, which a flag asks of the whole process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Restriction {
+    Plain = 1,
+    Quiet = 2,
+}
+
+static RESTRICTION: AtomicU8 = AtomicU8::new(0);
+
+/// Applies to the screens that are created afterwards. Of several restrictions, the strictest holds.
+pub(crate) fn restrict(restriction: Restriction) {
+    RESTRICTION.fetch_max(restriction as u8, Ordering::Relaxed);
+}
+
+fn is_restricted_to(restriction: Restriction) -> bool {
+    RESTRICTION.load(Ordering::Relaxed) == restriction as u8
+}
+
 impl Screen {
     pub(crate) fn new(quiet: bool) -> Self {
-        if quiet {
+        if quiet || is_restricted_to(Restriction::Quiet) {
             Self::Quiet
-        } else if is_terminal() {
+        } else if is_terminal() && !is_restricted_to(Restriction::Plain) {
             let lines = MultiProgress::with_draw_target(ProgressDrawTarget::stdout());
             Self::Terminal { lines, bars: HashMap::new(), print: print_line }
         } else {
@@ -53,14 +72,19 @@ impl Screen {
 
     /// Like [`Self::new`], for a command whose standard output is its result.
     pub(crate) fn on_stderr(quiet: bool) -> Self {
-        if quiet {
+        if quiet || is_restricted_to(Restriction::Quiet) {
             Self::Quiet
-        } else if io::stderr().is_terminal() {
+        } else if io::stderr().is_terminal() && !is_restricted_to(Restriction::Plain) {
             let lines = MultiProgress::with_draw_target(ProgressDrawTarget::stderr());
             Self::Terminal { lines, bars: HashMap::new(), print: print_error_line }
         } else {
             Self::Plain { last: HashMap::new(), print: print_error_line }
         }
+    }
+
+    /// Returns whether the process shows no progress, whatever a command asks for.
+    pub(crate) fn is_silenced() -> bool {
+        is_restricted_to(Restriction::Quiet)
     }
 
     /// Returns whether lines are updated in place. Only then should they show counts, so that a pipe gets few lines.

@@ -37,15 +37,16 @@ pub(crate) struct LogsArgs {
     target: String,
 }
 
-/// Prints a service's logs with short prefixes. Those of a TTY cannot have any.
+/// Prints the logs of a service, or of one of its tasks, with short prefixes. Those of a TTY cannot have any.
 pub(crate) async fn print_logs(
     client: &Client,
     service: &Service,
+    task: Option<&str>,
     log: LogFlags,
     no_prefix: bool,
 ) -> Result<u8, Error> {
     let raw = no_prefix || service.spec.task_template.container_spec.as_ref().is_some_and(|container| container.tty);
-    let target = service.spec.name.clone();
+    let target = task.unwrap_or(&service.spec.name).to_owned();
     logs(LogsArgs { log, no_resolve: false, no_task_ids: true, no_trunc: false, raw, target }, client).await
 }
 

@@ -36,6 +36,16 @@ pub(super) async fn stats(args: ServiceStatsArgs, client: &Client) -> Result<u8,
     args.flags.watch(request, |nodes| listing(nodes, args.no_trunc)).await
 }
 
+/// Shows the usage of the services with these names, of which there must be at least one.
+pub(crate) async fn print_stats(
+    client: &Client,
+    flags: SampleFlags,
+    no_trunc: bool,
+    services: Vec<String>,
+) -> Result<u8, Error> {
+    stats(ServiceStatsArgs { flags, no_trunc, services }, client).await
+}
+
 /// Lists the tasks by name, and then the nodes that did not answer.
 fn listing(nodes: &[Samples<'_>], no_trunc: bool) -> Listing {
     let mut tasks: Vec<_> =

@@ -1,29 +1,44 @@
 //! `shoal compose`: Docker Compose's commands for the project in this directory, across all nodes.
 //!
-//! They are thin forms of the commands of services and stacks. `deployed` finds the services for those that need only
-//! the project's name.
+//! They are forms of the commands of services and stacks. `deployed` finds the services that a command is for, and
+//! `options` applies the flags that come before the command.
 
 mod access;
+mod attach;
 mod config;
 mod deployed;
+mod events;
+mod exits;
 mod images;
+mod kill;
 mod lifecycle;
 mod list;
+mod options;
+mod port;
+mod processes;
+mod projects;
+mod readiness;
+mod resources;
+mod rm;
 mod run;
+mod up;
+mod version;
 
 use clap::{Args, Subcommand};
 
-use super::down::DownFlags;
+use super::down::ComposeDownArgs;
 use super::project::ProjectFlags;
-use super::up::UpFlags;
 use crate::error::Error;
 use crate::transport::Client;
+use options::Options;
 
 #[derive(Args, Debug)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct ComposeArgs {
     #[command(flatten)]
     project: ProjectFlags,
+    #[command(flatten)]
+    options: Options,
     #[command(subcommand)]
     command: ComposeCommand,
 }
@@ -34,35 +49,74 @@ enum ComposeCommand {
     Build(images::BuildArgs),
     /// Print the merged files, with their variables replaced
     Config(config::ConfigArgs),
-    /// Copy files between a service's task and the local file system
+    /// Copy files between a service's container and the local file system
     Cp(access::CopyArgs),
-    /// Remove all services and networks of the project
-    Down(DownFlags),
-    /// Execute a command in a running task
+    /// Release the project, and leave its new and changed services stopped
+    Create(up::CreateArgs),
+    /// Stop and remove the services that the files name, and the networks that only they use
+    Down(ComposeDownArgs),
+    /// Stream the events of the project's containers
+    Events(events::EventsArgs),
+    /// Execute a command in a running container
     Exec(access::ExecArgs),
+    /// List the images of the project's containers
+    Images(resources::ImagesArgs),
+    /// Kill the services' containers, or send them a signal
+    Kill(kill::KillArgs),
     /// Fetch the logs of services
     Logs(access::LogsArgs),
-    /// List the tasks
+    /// List the projects and stacks that have running containers
+    Ls(projects::ProjectsArgs),
+    /// Refused: a task cannot be paused
+    #[command(hide = true, alias = "unpause")]
+    Pause {
+        #[arg(value_name = "SERVICE")]
+        _services: Vec<String>,
+    },
+    /// Print the address at which a container's port is published
+    Port(port::PortArgs),
+    /// List the containers
     Ps(list::ListArgs),
     /// Pull the services' images to the manager, and change no service
     Pull(images::PullArgs),
-    /// Replace the tasks of services; edited files need `up` instead
+    /// Push the images that the project builds from the manager to their registries
+    Push(images::PushArgs),
+    /// Stop services and start them again, with their containers' files
     Restart(lifecycle::RestartArgs),
+    /// Remove the services whose containers have stopped
+    Rm(rm::RmArgs),
     /// Run a one-off command with a service's settings
     Run(run::RunArgs),
-    /// Start stopped services
+    /// Release services with other numbers of replicas
+    Scale(up::ScaleArgs),
+    /// Start the services that are stopped or have exited
     Start(lifecycle::StartArgs),
-    /// Stop services, and keep their data
+    /// Show the containers' resource usage
+    Stats(processes::StatsArgs),
+    /// Stop services, and keep their volumes and their containers' files
     Stop(lifecycle::StopArgs),
-    /// Build and release the project; with --detach, return as soon as the services run
-    Up(UpFlags),
+    /// List the containers' processes
+    Top(processes::TopArgs),
+    /// Build and release the project, and follow its logs on a terminal
+    Up(Box<up::ComposeUpArgs>),
+    /// Print the version of Compose whose commands these are, and Shoal's
+    Version(version::VersionArgs),
+    /// List the project's named volumes on all nodes
+    Volumes(resources::VolumesArgs),
+    /// Wait until the services' containers have exited, and return the last one's exit code
+    Wait(exits::WaitArgs),
 }
 
 impl ComposeArgs {
     /// Runs the command if it needs no daemon.
     pub(crate) fn run_offline(&self) -> Option<Result<u8, Error>> {
-        let ComposeCommand::Config(args) = &self.command else { return None };
-        Some(config::config(args, &self.project))
+        match &self.command {
+            ComposeCommand::Config(args) => {
+                Some(self.apply_options().and_then(|()| config::config(args, &self.project)))
+            }
+            ComposeCommand::Version(args) => Some(version::version(args)),
+            _ => None,
+        }
     }
 
     /// Returns whether the exit code is that of a container's command.
@@ -70,22 +124,70 @@ impl ComposeArgs {
         matches!(self.command, ComposeCommand::Run(_))
     }
 
+    fn apply_options(&self) -> Result<(), Error> {
+        use ComposeCommand as Command;
+        let has_dry_run =
+            matches!(self.command, Command::Create(_) | Command::Down(_) | Command::Scale(_) | Command::Up(_));
+        let only_reads = matches!(
+            self.command,
+            Command::Events(_)
+                | Command::Images(_)
+                | Command::Logs(_)
+                | Command::Ls(_)
+                | Command::Port(_)
+                | Command::Ps(_)
+                | Command::Stats(_)
+                | Command::Top(_)
+                | Command::Volumes(_)
+        ) || matches!(&self.command, Command::Config(args) if args.output.is_none());
+        if self.options.dry_run && !has_dry_run && !only_reads {
+            return Err(Error::usage(
+                "this command has no dry run",
+                "omit --dry-run; up, create, scale and down can show what they would do",
+            ));
+        }
+        self.options.apply()
+    }
+
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
+        self.apply_options()?;
         let project = &self.project;
+        let options = &self.options;
         match self.command {
             ComposeCommand::Build(args) => images::build(args, project, client).await,
             ComposeCommand::Config(args) => config::config(&args, project),
             ComposeCommand::Cp(args) => access::copy(args, project, client).await,
-            ComposeCommand::Down(flags) => flags.run(project, client).await,
+            ComposeCommand::Create(args) => up::create(args, options, project, client).await,
+            ComposeCommand::Down(mut args) => {
+                args.dry_run |= options.dry_run;
+                args.run(project, client).await
+            }
+            ComposeCommand::Events(args) => events::events(args, project, client).await,
             ComposeCommand::Exec(args) => access::exec(args, project, client).await,
+            ComposeCommand::Images(args) => resources::images(args, project, client).await,
+            ComposeCommand::Kill(args) => kill::kill(args, project, client).await,
             ComposeCommand::Logs(args) => access::logs(args, project, client).await,
+            ComposeCommand::Ls(args) => projects::list(args, client).await,
+            ComposeCommand::Pause { .. } => Err(Error::usage(
+                "a service cannot be paused or unpaused, because only a container's own node can freeze it",
+                "use `shoal compose stop` and `shoal compose start`, or run `shoal pause CONTAINER` on that node",
+            )),
+            ComposeCommand::Port(args) => port::port(args, project, client).await,
             ComposeCommand::Ps(args) => list::list(args, project, client).await,
             ComposeCommand::Pull(args) => images::pull(args, project, client).await,
+            ComposeCommand::Push(args) => images::push(args, project, client).await,
             ComposeCommand::Restart(args) => lifecycle::restart(args, project, client).await,
+            ComposeCommand::Rm(args) => rm::rm(args, project, client).await,
             ComposeCommand::Run(args) => run::run(args, project, client).await,
+            ComposeCommand::Scale(args) => up::scale(args, options, project, client).await,
             ComposeCommand::Start(args) => lifecycle::start(args, project, client).await,
+            ComposeCommand::Stats(args) => processes::stats(args, project, client).await,
             ComposeCommand::Stop(args) => lifecycle::stop(args, project, client).await,
-            ComposeCommand::Up(flags) => flags.run_as_compose(project, client).await,
+            ComposeCommand::Top(args) => processes::top(args, project, client).await,
+            ComposeCommand::Up(args) => up::up(*args, options, project, client).await,
+            ComposeCommand::Version(args) => version::version(&args),
+            ComposeCommand::Volumes(args) => resources::volumes(args, project, client).await,
+            ComposeCommand::Wait(args) => exits::wait(args, project, client).await,
         }
     }
 }

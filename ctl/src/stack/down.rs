@@ -1,27 +1,30 @@
-//! `shoal down` and `shoal compose down`: remove a project's stack, and on request its volumes.
+//! `shoal down` and `shoal compose down`: remove a project's services, and on request its data.
 //!
-//! A volume is deleted if the files declare it and it is not external, or if `up` created it for an anonymous volume or
-//! a project path. Without files, the stack's label decides alone. A volume with another project's label always stays.
+//! `shoal_plan::down` decides what goes. This module fetches its facts and removes the services with their networks,
+//! secrets and configs. [`volumes`] and [`images`] delete the rest.
+
+mod images;
+mod volumes;
 
 use clap::Args;
-use serde_json::Value;
-use shoal_api::types::{NodeVolume, SwarmVolumes, VolumeRecord};
-use shoal_collections::SortedSet;
-use shoal_compose::{STACK_LABEL, service_name, texts};
-use shoal_syntax::label::{ANONYMOUS, FILL_FROM};
-use tokio::time::{Instant, sleep};
+use shoal_api::types::Service;
+use shoal_compose::service_name;
+use shoal_plan::Names;
+use shoal_plan::down::{Deletes, Down, Target, is_left_over};
 
-use super::members::stack_services;
+use super::members::{StackObjects, stack_services};
+use super::outline::{Outline, SELECTING_KEYS};
 use super::project::ProjectFlags;
-use super::remove::{RemoveArgs, remove};
+use super::release::revisions_path;
+use super::remove::{RemoveArgs, other_members, remove};
+use super::select;
+use super::stop::{Ending, end_services};
 use super::wait::check_timeout;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::limits::{POLL_INTERVAL, VOLUME_RELEASE_WAIT};
+use crate::error::{EXIT_SUCCESS, Error, daemon_text};
 use crate::output::console::{note, print_line};
+use crate::output::screen::Screen;
 use crate::transport::Client;
-
-/// Docker Compose sets it on the volumes that it creates.
-const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
+use images::Images;
 
 #[derive(Args, Debug)]
 pub(crate) struct DownArgs {
@@ -29,149 +32,178 @@ pub(crate) struct DownArgs {
     project: ProjectFlags,
     #[command(flatten)]
     flags: DownFlags,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct DownFlags {
-    /// Also delete the project's named and anonymous volumes on all nodes, but no external ones
-    #[arg(short, long)]
-    volumes: bool,
     /// Also remove the services that are not in the files; this is the default
     #[arg(long = "remove-orphans")]
     _remove_orphans: bool,
+}
+
+#[derive(Args, Debug, Default)]
+struct DownFlags {
+    /// Also delete the named and anonymous volumes of the files' services on all nodes, but no external volume and no
+    /// project path
+    #[arg(short, long, alias = "volume")]
+    volumes: bool,
+    /// Also delete the swarm's copy of the project's paths, with what services have written there, unless a remaining
+    /// service mounts it
+    #[arg(long)]
+    project_files: bool,
     /// Kill the tasks that still run after this many seconds
     #[arg(short, long, value_name = "int")]
     timeout: Option<u32>,
 }
 
+#[derive(Args, Debug, Default)]
+pub(super) struct ComposeDownArgs {
+    #[command(flatten)]
+    flags: DownFlags,
+    /// Show what would be removed, and change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// With --volumes, also delete the anonymous volumes that the services had before their present ones
+    #[arg(long)]
+    earlier_volumes: bool,
+    /// Also remove the stack's services that are not in the files
+    #[arg(long)]
+    remove_orphans: Option<bool>,
+    /// Also remove the services' images from the manager: "all", or "local" for those without an image key
+    #[arg(long, value_name = "string")]
+    rmi: Option<Images>,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
 pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
-    args.flags.run(&args.project, client).await
+    let DownArgs { project, flags, .. } = args;
+    let stack = project.name()?;
+    let deletes = flags.deletes();
+    let outline = if deletes == Deletes::default() { None } else { project.outline(&["volumes"], &[])? };
+    let services = stack_services(client, &stack).await?;
+    check_timeout(flags.timeout, &services)?;
+    remove(RemoveArgs { detach: false, timeout: flags.timeout, stacks: vec![stack.clone()] }, client).await?;
+    let files = outline.map(|outline| outline.files(&Names::new()));
+    volumes::delete(client, &Down { stack, target: Target::Stack, files, deletes }, &services).await?;
+    Ok(EXIT_SUCCESS)
 }
 
 impl DownFlags {
+    fn deletes(&self) -> Deletes {
+        Deletes { volumes: self.volumes, project_files: self.project_files, earlier_volumes: false }
+    }
+}
+
+impl ComposeDownArgs {
     pub(super) async fn run(self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+        if self.earlier_volumes && !self.flags.volumes {
+            return Err(Error::usage("--earlier-volumes has no effect without --volumes", "add --volumes"));
+        }
         let stack = project.name()?;
-        let document = if self.volumes { project.outline(&["volumes"])? } else { None };
-        if self.timeout.is_some() {
-            check_timeout(self.timeout, &stack_services(client, &stack).await?)?;
+        let outline = self.outline(project)?;
+        let named: Names = self.services.iter().map(|key| service_name(&stack, key)).collect();
+        // Without files, a wrong name cannot be told from a service that is already gone.
+        if let Some(outline) = &outline {
+            select::resolve(&stack, &self.services, &outline.names())?;
         }
-        remove(RemoveArgs { detach: false, timeout: self.timeout, stacks: vec![stack.clone()] }, client).await?;
-        if self.volumes {
-            remove_volumes(client, &Owner { stack, document }).await?;
+        let removes_orphans = project.removes_orphans(self.remove_orphans)?;
+        let down = Down {
+            stack,
+            files: outline.as_ref().map(|outline| outline.files(&named)),
+            target: Target::Project { named: named.clone(), removes_orphans },
+            deletes: Deletes { earlier_volumes: self.earlier_volumes, ..self.flags.deletes() },
+        };
+        let removal = Removal::plan(client, down).await?;
+        let images = self.rmi.map(|which| which.of(outline.as_ref(), &named, &removal)).unwrap_or_default();
+        if self.dry_run {
+            removal.print(client).await?;
+            images.iter().try_for_each(|image| print_line(&format!("Would remove image {image}")))?;
+            return Ok(EXIT_SUCCESS);
         }
+        removal.apply(client, self.flags.timeout).await?;
+        images::remove(client, &images).await?;
         Ok(EXIT_SUCCESS)
     }
-}
 
-/// Tells the project's volumes from others.
-struct Owner {
-    stack: String,
-    /// The merged files, if there are any.
-    document: Option<Value>,
-}
-
-impl Owner {
-    fn has_label(&self, volume: &NodeVolume) -> Option<bool> {
-        let project = volume.labels.get(STACK_LABEL).or(volume.labels.get(COMPOSE_PROJECT_LABEL))?;
-        Some(*project == self.stack)
-    }
-
-    /// Returns whether a service of the files has lost this copy. Its labels are gone with it, and its record would make
-    /// the next `up` wait.
-    fn has_lost(&self, document: &Value, volume: &NodeVolume) -> bool {
-        let is_in_files = |name: &str| {
-            let mut keys = document["services"].as_object().into_iter().flat_map(|services| services.keys());
-            keys.any(|key| service_name(&self.stack, key) == name)
-        };
-        let is_lost = |record: &VolumeRecord| (record.node_removed || record.missing) && is_in_files(&record.service);
-        volume.unlisted && volume.records.iter().any(is_lost)
-    }
-
-    fn owns(&self, volume: &NodeVolume) -> bool {
-        let has_label = self.has_label(volume);
-        let Some(document) = &self.document else { return has_label == Some(true) };
-        let is_generated = volume.labels.contains_key(ANONYMOUS) || volume.labels.contains_key(FILL_FROM);
-        let mut is_own = (has_label == Some(true) && is_generated) || self.has_lost(document, volume);
-        for (key, declaration) in document["volumes"].as_object().into_iter().flatten() {
-            let external = &declaration["external"];
-            let is_false = |word: &String| matches!(word.to_lowercase().as_str(), "false" | "no" | "n" | "off");
-            let is_external = !texts(external).iter().all(is_false);
-            let given =
-                texts(&external["name"]).into_iter().chain(texts(&declaration["name"])).find(|it| !it.is_empty());
-            let name = given.unwrap_or_else(|| if is_external { key.clone() } else { format!("{}_{key}", self.stack) });
-            if is_external && fits(&name, &volume.name) {
-                return false;
-            }
-            // A template fits many names, so only the label can tell.
-            is_own |= has_label.map_or(name == volume.name, |has_label| has_label && fits(&name, &volume.name));
+    fn outline(&self, project: &ProjectFlags) -> Result<Option<Outline>, Error> {
+        let mut sections = Vec::new();
+        let mut keys = SELECTING_KEYS.to_vec();
+        if self.flags.deletes() != Deletes::default() {
+            sections.push("volumes");
+            keys.push("volumes");
         }
-        is_own
+        if self.rmi.is_some() {
+            keys.push("image");
+        }
+        project.given_outline(&sections, &keys)
     }
 }
 
-/// Returns whether a declared name, which may be a template, can expand to `name`.
-fn fits(declared: &str, name: &str) -> bool {
-    match declared.split_once("{{").zip(declared.rsplit_once("}}")) {
-        Some(((start, _), (_, end))) => name.starts_with(start) && name.ends_with(end),
-        None => declared == name,
-    }
+/// What a command of `shoal compose` removes.
+pub(super) struct Removal {
+    down: Down,
+    members: StackObjects,
+    removed: Vec<Service>,
+    remaining: Vec<Service>,
 }
 
-/// Deletes nothing unless every node has answered, because the next `up` would start on a copy that was left.
-async fn remove_volumes(client: &Client, owner: &Owner) -> Result<(), Error> {
-    let call = client.get("/shoal/volumes", "list the swarm's volumes").query("records", "1");
-    let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
-    if let Some(node) = list.nodes.iter().find(|node| !node.error.is_empty()) {
-        return Err(Error::Task {
-            message: format!("no volume was deleted, because those of {} are unknown: {}", node.hostname, node.error),
-            hint: "run the command again when the node is back, or after `shoal node rm`".to_owned(),
-        });
+impl Removal {
+    pub(super) async fn plan(client: &Client, down: Down) -> Result<Self, Error> {
+        let members = StackObjects::fetch(client, &down.stack).await?;
+        let needs = |service: &Service| (service.spec.name.clone(), select::dependencies(&down.stack, &service.spec));
+        let removed = down.services(&members.services, &members.services.iter().map(needs).collect());
+        let mut remaining = members.services.clone();
+        remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
+        Ok(Self { down, members, removed, remaining })
     }
-    let deadline = Instant::now() + VOLUME_RELEASE_WAIT;
-    let mut failures = Vec::new();
-    let mut removed = SortedSet::new();
-    for node in &list.nodes {
-        for volume in &node.volumes {
-            let copy = format!("volume {} on {}", volume.name, node.hostname);
-            if !owner.owns(volume) {
-                if owner.has_label(volume) == Some(true) {
-                    note(&format!("Keeping {copy}, which is external or not in the files"));
+
+    pub(super) async fn print(&self, client: &Client) -> Result<(), Error> {
+        for service in &self.removed {
+            print_line(&format!("Would remove service {}", service.spec.name))?;
+        }
+        for member in other_members(&self.members).filter(|it| self.takes_along(it.id, it.name)) {
+            print_line(&format!("Would remove {} {}", member.kind, member.name))?;
+        }
+        volumes::print(client, &self.down, &self.removed).await
+    }
+
+    pub(super) async fn apply(&self, client: &Client, timeout: Option<u32>) -> Result<(), Error> {
+        let stack = &self.down.stack;
+        if self.members.services.is_empty() {
+            // The history goes with the last service, but a first release that was reverted has left none.
+            drop(client.delete(revisions_path(stack), "remove the history").done().await);
+        }
+        end_services(client, stack, self.removed.clone(), Ending::Remove, timeout).await?;
+        let mut failures = Vec::new();
+        for member in other_members(&self.members).filter(|it| self.takes_along(it.id, it.name)) {
+            Screen::new(false).print_line(&format!("Removing {} {}", member.kind, member.name))?;
+            match member.remove(client).await {
+                // As in Compose, it is no failure that something outside the project uses it.
+                Err(Error::Api { message, .. }) if daemon_text::is_in_use(&message) => {
+                    note(&format!("Keeping it: {message}"))
                 }
-            } else if volume.records.iter().any(|record| record.in_use) {
-                note(&format!("Keeping {copy}, which a service outside the project uses"));
-            } else if volume.unlisted {
-                print_line(&format!("Forgetting {copy}, whose data is gone"))?;
-                let call = client.delete(format!("/shoal/volume-records/{}", volume.name), "forget the volume");
-                let forgotten = call.query("node", &node.node_id).done().await;
-                failures.extend(forgotten.err().filter(|error| !matches!(error, Error::Api { status: 404, .. })));
-            } else {
-                print_line(&format!("Removing {copy}"))?;
-                let path = format!("/shoal/stacks/{}/volumes/{}", owner.stack, volume.name);
-                failures.extend(remove_copy(client, &path, &node.node_id, deadline).await.err());
-                removed.insert(volume.name.as_str());
+                outcome => failures.extend(outcome.err()),
             }
         }
+        Error::all(failures)?;
+        self.report_remaining();
+        volumes::delete(client, &self.down, &self.removed).await
     }
-    Error::all(failures)?;
-    // The records go with each node's next report. Until then, `up` would not fill a project path again.
-    while !removed.is_empty() && list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
-        let records: Vec<VolumeRecord> = client.get("/shoal/volume-records", "list the volume records").fetch().await?;
-        if records.iter().all(|record| !removed.contains(record.name.as_str())) {
-            break;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
-}
 
-async fn remove_copy(client: &Client, path: &str, node: &str, deadline: Instant) -> Result<(), Error> {
-    loop {
-        match client.delete(path, "remove the volume").query("node", node).done().await.map_err(Error::or_unsupported) {
-            // A node removes a task's container some time after the task has ended.
-            Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL * 3).await,
-            // Several nodes may list one volume of a plugin.
-            Err(Error::Api { status: 404, .. }) => return Ok(()),
-            outcome => return outcome,
+    fn takes_along(&self, id: &str, name: &str) -> bool {
+        let is_rm = matches!(self.down.target, Target::Services(_));
+        !is_rm && is_left_over(id, name, &self.removed, &self.remaining)
+    }
+
+    fn report_remaining(&self) {
+        let stack = &self.down.stack;
+        let Target::Project { named, .. } = &self.down.target else { return };
+        if self.members.is_empty() {
+            note(&format!("Nothing found in stack: {stack}"));
+        } else if named.is_empty() && !self.remaining.is_empty() {
+            let keys: Vec<&str> = self.remaining.iter().map(|it| select::key(stack, &it.spec.name)).collect();
+            note(&format!(
+                "Keeping the services that are not in the files or their active profiles: {}",
+                keys.join(", ")
+            ));
         }
     }
 }

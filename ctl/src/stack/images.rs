@@ -18,7 +18,7 @@ use super::request::{read_data, with_values};
 use crate::error::Error;
 use crate::image::build_for_stack;
 use crate::input;
-use crate::limits::{CONCURRENT_BUILDS_MAX, CONCURRENT_LOOKUPS_MAX, FAILURE_LOG_LINES, SPEC_BYTES_MAX};
+use crate::limits::{CONCURRENT_LOOKUPS_MAX, FAILURE_LOG_LINES, SPEC_BYTES_MAX};
 use crate::output::console::{is_terminal, note, print_line};
 use crate::output::screen::{Line, Screen};
 use crate::service::{RegistryFlags, look_up_image, with_tag};
@@ -281,7 +281,7 @@ pub(super) async fn build(client: &Client, stack: &Stack, is_dry_run: bool, quie
         }
         let mut builds = stream::iter(&due)
             .map(|job| run(client, stack, job, &screen, quiet))
-            .buffer_unordered(CONCURRENT_BUILDS_MAX);
+            .buffer_unordered(super::parallel::builds_max());
         while let Some(built) = builds.try_next().await? {
             pins.extend(built);
         }
@@ -360,7 +360,7 @@ async fn run(client: &Client, stack: &Stack, job: &Job, screen: &RefCell<Screen>
         screen.borrow_mut().show(&Line::new(&title, line))
     };
     let built = build_for_stack(client, &job.build, &job.names, secrets, &mut show).await;
-    if built.is_err() && (quiet || is_terminal()) {
+    if built.is_err() && (quiet || is_terminal() || Screen::is_silenced()) {
         screen.borrow_mut().close();
         tail.iter().for_each(|line| note(&format!("{title}: {line}")));
     }

@@ -8,6 +8,7 @@ use shoal_compose::{self as compose, Dialect, Stack};
 
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, environment};
+use super::outline::Outline;
 use crate::error::Error;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
@@ -34,9 +35,30 @@ pub(super) struct ProjectFlags {
 }
 
 impl ProjectFlags {
-    /// Returns the project's name. It needs no files if a flag gives it.
+    /// Returns the project's name. It needs no files if a flag or `COMPOSE_PROJECT_NAME` gives it.
     pub(super) fn name(&self) -> Result<String, Error> {
-        self.project_name.clone().map_or_else(|| Ok(self.find()?.0), Ok)
+        if let Some(name) = &self.project_name {
+            return Ok(name.clone());
+        }
+        match environment().remove("COMPOSE_PROJECT_NAME") {
+            Some(name) if !name.is_empty() && self.files()?.is_none() => Ok(name),
+            _ => Ok(self.find()?.0),
+        }
+    }
+
+    /// Returns the value of `--remove-orphans`, or else that of `COMPOSE_REMOVE_ORPHANS`.
+    pub(super) fn removes_orphans(&self, flag: Option<bool>) -> Result<bool, Error> {
+        if let Some(value) = flag {
+            return Ok(value);
+        }
+        let is_true = |word: &String| word == "y" || shoal_syntax::boolean::parse(word) == Some(true);
+        Ok(self.variables()?.get("COMPOSE_REMOVE_ORPHANS").is_some_and(is_true))
+    }
+
+    /// Returns the variables of the environment, and of `.env` or `--env-file`.
+    pub(super) fn variables(&self) -> Result<Variables, Error> {
+        let env_files = self.files()?.map(|files| files.env_file).unwrap_or_default();
+        Reader::default().variables(&env_files, &environment())
     }
 
     /// Loads the project. Naming a service activates its profiles.
@@ -45,25 +67,53 @@ impl ProjectFlags {
         FileFlags { services: services.to_vec(), ..files }.load(&name, Dialect::Project, builds)
     }
 
-    /// Returns the merged files, or `None` if there are none. Only the variables in `sections` are replaced, so that
-    /// the others need no values, unless the files include others.
-    pub(super) fn outline(&self, sections: &[&str]) -> Result<Option<Value>, Error> {
+    /// Like [`Self::outline`], for a command of Compose, which looks for no files if a flag gives the project's name.
+    pub(super) fn given_outline(&self, sections: &[&str], keys: &[&str]) -> Result<Option<Outline>, Error> {
+        let names_files = !self.file.is_empty() || environment().get("COMPOSE_FILE").is_some_and(|it| !it.is_empty());
+        if self.project_name.is_some() && !names_files {
+            return Ok(None);
+        }
+        match self.outline(sections, keys)? {
+            // Otherwise every service would be an orphan.
+            Some(outline) if outline.document.is_null() => {
+                Err(Error::usage("the Compose file is empty", "name another with --file, or give only --project-name"))
+            }
+            outline => Ok(outline),
+        }
+    }
+
+    /// Returns the merged files, or `None` if there are none. Variables are replaced only in the top-level `sections` and
+    /// in the services' `keys`, so that the others need no values, unless the files refer to other files or services.
+    pub(super) fn outline(&self, sections: &[&str], keys: &[&str]) -> Result<Option<Outline>, Error> {
         let Some(files) = self.files()? else { return Ok(None) };
+        let stack = self.name()?;
         let directory = files.directory()?;
         let mut reader = Reader::new(Dialect::Project);
         let mut variables = reader.variables(&files.env_file, &environment())?;
-        variables.insert("COMPOSE_PROJECT_NAME".to_owned(), self.name()?);
+        variables.insert("COMPOSE_PROJECT_NAME".to_owned(), stack.clone());
         let mut document = reader.merged(&files.compose_file, &directory, None)?;
-        if !document["include"].is_null() {
-            return reader.merged(&files.compose_file, &directory, Some(&variables)).map(Some);
-        }
-        for section in sections {
-            if let Some(value) = document.get_mut(section) {
+        let inherits_keys =
+            !keys.is_empty() && compose::services(&mut document).any(|(_, it)| !it["extends"].is_null());
+        if inherits_keys || !document["include"].is_null() {
+            document = reader.merged(&files.compose_file, &directory, Some(&variables))?;
+        } else {
+            let expand = |parent: &mut Value, key: &str| {
+                let Some(value) = parent.get_mut(key) else { return Ok(()) };
                 let expanded = compose::expand(value, |name| variables.get(name).cloned(), true);
-                expanded.map_err(|error| Error::Stack { path: files.compose_file[0].clone(), source: error.into() })?;
+                expanded
+                    .map(drop)
+                    .map_err(|error| Error::Stack { path: files.compose_file[0].clone(), source: error.into() })
+            };
+            sections.iter().try_for_each(|section| expand(&mut document, section))?;
+            for (_, service) in compose::services(&mut document) {
+                keys.iter().try_for_each(|key| expand(service, key))?;
             }
         }
-        Ok(Some(document))
+        let profiles = match variables.get("COMPOSE_PROFILES") {
+            Some(list) if self.profile.is_empty() => list.split(',').map(|name| name.trim().to_owned()).collect(),
+            _ => self.profile.clone(),
+        };
+        Ok(Some(Outline { stack, document, profiles }))
     }
 
     /// Returns the project's name and its files.

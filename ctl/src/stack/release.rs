@@ -33,7 +33,7 @@ pub(super) struct ReleaseFlags {
     monitor: Option<PositiveNanoseconds>,
     /// Fail unless all services are ready in this time; an atomic release is then reverted
     #[arg(long, value_name = "duration")]
-    timeout: Option<PositiveNanoseconds>,
+    pub(super) timeout: Option<PositiveNanoseconds>,
     #[command(flatten)]
     pub(super) wait: WaitFlags,
     /// A first release that fails stays in place. Only for an atomic release.

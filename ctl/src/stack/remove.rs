@@ -1,14 +1,18 @@
 //! `shoal stack rm`, and the part of it that `deploy --prune` needs.
 
+use std::time::Duration;
+
 use clap::Args;
 use shoal_api::types::Service;
+use tokio::time::Instant;
 
-use super::members::{StackObjects, stack_filters};
+use super::members::StackObjects;
 use super::name::name;
 use super::release::revisions_path;
 use super::wait::until_stopped;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{note, print_line};
+use crate::output::screen::Screen;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -43,19 +47,39 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
         let are_services_gone = failures.len() == earlier_failures;
         remove_other_members(client, &members, &mut failures).await?;
         if !args.detach && are_services_gone {
-            until_stopped(client, &stack_filters(stack), args.timeout).await?;
+            let deadline = args.timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+            until_stopped(client, stack, &|_| true, deadline, Screen::on_stderr(false)).await?;
         }
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-async fn remove_other_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
+/// A secret, a config or a network of a stack.
+pub(super) struct Member<'a> {
+    pub(super) kind: &'static str,
+    pub(super) id: &'a str,
+    pub(super) name: &'a str,
+    action: &'static str,
+}
+
+impl Member<'_> {
+    pub(super) async fn remove(&self, client: &Client) -> Result<(), Error> {
+        client.delete(format!("/{}s/{}", self.kind, self.id), self.action).done().await
+    }
+}
+
+/// Returns a stack's objects other than its services.
+pub(super) fn other_members(members: &StackObjects) -> impl Iterator<Item = Member<'_>> {
     let secrets = members.secrets.iter().map(|one| ("secret", "remove the secret", &one.id, &one.spec.name));
     let configs = members.configs.iter().map(|one| ("config", "remove the config", &one.id, &one.spec.name));
     let networks = members.networks.iter().map(|one| ("network", "remove the network", &one.id, &one.name));
-    for (kind, action, id, name) in secrets.chain(configs).chain(networks) {
-        print_line(&format!("Removing {kind} {name}"))?;
-        failures.extend(client.delete(format!("/{kind}s/{id}"), action).done().await.err());
+    secrets.chain(configs).chain(networks).map(|(kind, action, id, name)| Member { kind, id, name, action })
+}
+
+async fn remove_other_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
+    for member in other_members(members) {
+        print_line(&format!("Removing {} {}", member.kind, member.name))?;
+        failures.extend(member.remove(client).await.err());
     }
     Ok(())
 }
@@ -66,7 +90,9 @@ pub(super) async fn remove_services<'a>(
     failures: &mut Vec<Error>,
 ) -> Result<(), Error> {
     for service in services {
-        print_line(&format!("Removing service {}", service.spec.name))?;
+        if !Screen::is_silenced() {
+            print_line(&format!("Removing service {}", service.spec.name))?;
+        }
         let removed = client.delete(format!("/services/{}", service.id), "remove the service").done().await;
         // The job of a `pre_start` step goes with its service.
         failures.extend(removed.err().filter(|error| !matches!(error, Error::Api { status: 404, .. })));

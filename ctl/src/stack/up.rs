@@ -1,10 +1,10 @@
-//! `shoal up` and `shoal compose up`: release a project, or some of its services.
+//! `shoal up`, and the flags that `shoal compose up` shares with it: release a project, or some of its services.
 
 use clap::Args;
-use shoal_plan::{Meaning, Recreate};
+use shoal_compose::Stack;
+use shoal_plan::{Names, Recreate};
 
 use super::deploy::DeployFlags;
-use super::managers::managers_are_current;
 use super::project::ProjectFlags;
 use super::select;
 use crate::error::Error;
@@ -15,11 +15,23 @@ pub(crate) struct UpArgs {
     #[command(flatten)]
     project: ProjectFlags,
     #[command(flatten)]
-    flags: UpFlags,
+    selection: SelectionFlags,
+    /// Do not release the dependencies of the named services
+    #[arg(long)]
+    no_deps: bool,
+    /// Wait until every service is running and healthy, even with --detach
+    #[arg(long)]
+    wait: bool,
+    /// Stop waiting and fail after this many seconds; the release continues
+    #[arg(long, value_name = "int")]
+    wait_timeout: Option<u32>,
+    #[command(flatten)]
+    deploy: DeployFlags,
 }
 
-#[derive(Args, Debug)]
-pub(crate) struct UpFlags {
+/// Says which services to release, and from what.
+#[derive(Args, Debug, Default)]
+pub(super) struct SelectionFlags {
     /// Use each service's image key, and build nothing
     #[arg(long)]
     no_build: bool,
@@ -29,60 +41,64 @@ pub(crate) struct UpFlags {
     /// Print no progress of pulls; this is the default
     #[arg(long = "quiet-pull", hide = true)]
     _quiet_pull: bool,
-    /// Do not release the dependencies of the named services
-    #[arg(long)]
-    no_deps: bool,
     /// Replace the tasks of the named services, or of all, even if nothing has changed
     #[arg(long)]
-    force_recreate: bool,
-    /// Wait until every service is running and healthy, even with --detach
+    pub(super) force_recreate: bool,
+    /// Mount this checkout's paths, although the swarm has data for them in another place
     #[arg(long)]
-    wait: bool,
-    /// Stop waiting and fail after this many seconds; the release continues
-    #[arg(long, value_name = "int")]
-    wait_timeout: Option<u32>,
-    #[command(flatten)]
-    deploy: DeployFlags,
+    use_checkout: bool,
     /// Release only these services and their dependencies, and leave the others as they are
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
+}
+
+/// A project, and the services of it that a command is for.
+pub(super) struct Selection {
+    pub(super) stack: Stack,
+    /// Those that the command names, or all if it names none.
+    pub(super) named: Names,
+    /// With their dependencies.
+    pub(super) selected: Names,
+}
+
+impl SelectionFlags {
+    pub(super) fn of_services(services: Vec<String>) -> Self {
+        Self { services, ..Self::default() }
+    }
+
+    /// Loads the project, and enters the selection in the intent.
+    pub(super) fn load(
+        &self,
+        project: &ProjectFlags,
+        skips_dependencies: bool,
+        deploy: &mut DeployFlags,
+    ) -> Result<Selection, Error> {
+        let stack = project.load(&self.services, !self.no_build)?;
+        let named = select::named(&stack, &self.services)?;
+        let mut selected = named.clone();
+        if !skips_dependencies {
+            select::add_dependencies(&stack, &mut selected);
+        }
+        if self.force_recreate {
+            deploy.intent.recreate = Recreate::Forced(named.clone());
+        }
+        deploy.intent.selected = Some(selected.clone());
+        deploy.intent.uses_checkout = self.use_checkout;
+        Ok(Selection { stack, named, selected })
+    }
 }
 
 pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
-    args.flags.run(&args.project, client).await
-}
-
-impl UpFlags {
-    /// As in Compose, the services have started when this returns, and a failed first release stays.
-    pub(super) async fn run_as_compose(mut self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-        self.deploy.release.wait.detach |= self.wait;
-        self.wait = true;
-        self.deploy.release.keeps_failed = managers_are_current(client).await?;
-        self.deploy.intent.meaning = Meaning::Compose;
-        self.run(project, client).await
+    let mut deploy = args.deploy;
+    let selection = args.selection.load(&args.project, args.no_deps, &mut deploy)?;
+    if args.wait && (deploy.release.wait.detach || args.wait_timeout.is_some()) {
+        deploy.release.wait.detach = false;
+        deploy.release.until_ready = true;
     }
-
-    async fn run(self, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-        let mut stack = project.load(&self.services, !self.no_build)?;
-        stack.has_compose_defaults = self.deploy.intent.meaning == Meaning::Compose;
-        let mut names = select::named(&stack, &self.services)?;
-        let mut deploy = self.deploy;
-        if self.force_recreate {
-            deploy.intent.recreate = Recreate::Forced(names.clone());
-        }
-        if !self.no_deps {
-            select::add_dependencies(&stack, &mut names);
-        }
-        if self.wait && (deploy.release.wait.detach || self.wait_timeout.is_some()) {
-            deploy.release.wait.detach = false;
-            deploy.release.until_ready = true;
-        }
-        if deploy.release.wait.detach && self.wait_timeout.is_some() {
-            return Err(Error::usage("--wait-timeout has no effect with only --detach", "add --wait"));
-        }
-        deploy.intent.selected = Some(names);
-        deploy.awaits_unchanged = self.wait;
-        deploy.wait_timeout = self.wait_timeout;
-        deploy.run(client, &stack, true).await
+    if deploy.release.wait.detach && args.wait_timeout.is_some() {
+        return Err(Error::usage("--wait-timeout has no effect with only --detach", "add --wait"));
     }
+    deploy.awaits_unchanged = args.wait;
+    deploy.wait_timeout = args.wait_timeout;
+    deploy.run(client, &selection.stack, true).await
 }

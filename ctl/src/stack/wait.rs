@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
-use shoal_collections::SortedSet;
+use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_plan::Names;
 use shoal_syntax::human::counted;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::containers::{Snapshot, container_id, has_ended, is_running};
 use super::members::stack_services;
-use super::select::Names;
-use crate::error::Error;
+use crate::error::{Error, Operation};
+use crate::follow::Follow;
 use crate::limits::{POLL_INTERVAL, STOP_GRACE_PERIOD};
-use crate::output::console::note;
+use crate::output::screen::Screen;
 use crate::service::watch_start;
-use crate::transport::{Client, Filters};
+use crate::transport::Client;
 
 /// Applies `--wait-timeout`. As in Compose, zero means no limit.
 pub(super) async fn within(
@@ -39,57 +41,92 @@ pub(super) async fn until_running(client: &Client, stack: &str, names: &Names) -
     Ok(())
 }
 
-/// Refuses a `--timeout` that cannot be applied, because the nodes kill a task after its grace period.
+/// Returns how long a node lets the service's tasks take to exit.
+pub(super) fn grace_period(spec: &ServiceSpec) -> Duration {
+    let given = spec.task_template.container_spec.as_ref().and_then(|container| container.stop_grace_period);
+    given.map_or(STOP_GRACE_PERIOD, |nanos| Duration::from_nanos(nanos.unsigned_abs()))
+}
+
+/// Refuses a `--timeout` that cannot be applied where the managers stop the tasks, because the nodes kill a task after its
+/// grace period.
 pub(super) fn check_timeout(seconds: Option<u32>, services: &[Service]) -> Result<(), Error> {
     let Some(seconds) = seconds else { return Ok(()) };
     for Service { spec, .. } in services {
-        let given = spec.task_template.container_spec.as_ref().and_then(|container| container.stop_grace_period);
-        let period = given.map_or(STOP_GRACE_PERIOD, |nanos| Duration::from_nanos(nanos.unsigned_abs()));
+        let period = grace_period(spec);
         if period < Duration::from_secs(seconds.into()) {
             return Err(Error::usage(
                 format!("--timeout {seconds} exceeds the grace period of service {}, {period:?}", spec.name),
-                "use a shorter timeout, or raise the service's stop_grace_period and run `shoal up`",
+                format!("run `shoal compose stop --timeout {seconds}` first, or raise the service's stop_grace_period"),
             ));
         }
     }
     Ok(())
 }
 
-/// Waits until the tasks' containers have stopped, and kills those that still run after `seconds`. Tasks on a down or
-/// disconnected node are skipped, because they stop only when it returns.
-pub(super) async fn until_stopped(client: &Client, filters: &Filters, seconds: Option<u32>) -> Result<(), Error> {
-    let deadline = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+/// Waits until the awaited tasks' containers have stopped, and kills those that still run at the deadline. Tasks on a down
+/// or disconnected node are skipped, because they stop only when it returns.
+pub(super) async fn until_stopped(
+    client: &Client,
+    stack: &str,
+    is_awaited: &dyn Fn(&Task) -> bool,
+    deadline: Option<Instant>,
+    screen: Screen,
+) -> Result<(), Error> {
+    let mut follow = Follow::new(Operation::Project, screen)?;
     let mut killed = SortedSet::new();
     let mut announced = false;
     loop {
-        let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
-        let is_away = |node: &Node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
-        let is_down = |id: &str| nodes.iter().any(|node| node.id == id && is_away(node));
-        let mut tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(filters).fetch().await?;
-        tasks.retain(|task| task.status.state <= TaskState::Running && !is_down(&task.node_id));
+        let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
+        let is_open = |task: &&Task| is_awaited(task) && !has_ended(task) && !snapshot.is_away(task);
+        let mut tasks: Vec<&Task> = snapshot.tasks.iter().filter(is_open).collect();
         if tasks.is_empty() {
             return Ok(());
         }
         if !announced {
             announced = true;
-            note(&format!("Waiting for {} to stop; press Ctrl-C to stop waiting", counted(tasks.len(), "task")));
+            let count = counted(tasks.len(), "task");
+            follow.screen.print_line(&format!("Waiting for {count} to stop; press Ctrl-C to stop waiting"))?;
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             // A task that has yet to be told to stop would be replaced.
             tasks.retain(|task| task.desired_state >= TaskState::Shutdown);
-            for container in tasks.into_iter().filter_map(|task| task.status.container_status) {
-                if !container.container_id.is_empty() && killed.insert(container.container_id.clone()) {
-                    kill(client, &container.container_id).await?;
+            for container in tasks.into_iter().map(container_id) {
+                if !container.is_empty() && killed.insert(container.to_owned()) {
+                    send_signal(client, container, "SIGKILL").await?;
                 }
             }
         }
-        sleep(POLL_INTERVAL).await;
+        follow.pause().await?;
     }
 }
 
-async fn kill(client: &Client, container: &str) -> Result<(), Error> {
-    match client.post(format!("/shoal/containers/{container}/kill"), "kill the task").done().await {
-        // It has just ended.
+/// Kills each task of the stack that still runs `limit` after it was told to stop. It returns only an error.
+pub(super) async fn kill_slow_tasks(client: &Client, stack: &str, limit: Duration) -> Error {
+    let mut stopping_since: SortedMap<String, Instant> = SortedMap::new();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let snapshot = match Snapshot::fetch(client, stack).await {
+            Ok(snapshot) => snapshot,
+            Err(error) if error.is_transient() => continue,
+            Err(error) => return error,
+        };
+        let is_stopping =
+            |task: &&Task| is_running(task) && task.desired_state >= TaskState::Shutdown && !snapshot.is_away(task);
+        for container in snapshot.tasks.iter().filter(is_stopping).map(container_id).filter(|id| !id.is_empty()) {
+            let since = stopping_since.entry(container.to_owned()).or_insert_with(Instant::now);
+            if since.elapsed() >= limit
+                && let Err(error) = send_signal(client, container, "SIGKILL").await
+            {
+                return error;
+            }
+        }
+    }
+}
+
+/// Sends a signal to a task's container on any node. It is no error if the container has just ended.
+pub(super) async fn send_signal(client: &Client, container: &str, signal: &str) -> Result<(), Error> {
+    let call = client.post(format!("/shoal/containers/{container}/kill"), "kill the task").query("signal", signal);
+    match call.done().await {
         Err(error @ Error::Api { status: 404 | 409, .. }) => match error.or_unsupported() {
             unsupported @ Error::Unsupported { .. } => Err(unsupported),
             _ => Ok(()),

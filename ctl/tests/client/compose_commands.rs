@@ -152,9 +152,9 @@ fn names_and_flags_that_cannot_be_applied_are_refused() {
         ("compose logs wbe", "no such service: wbe\nhint: project shop has db, mail, tool, web\n"),
         ("compose --env-file tag.env up wbe", "project shop has db, mail, tool, web"),
         ("compose exec mail sh", "service mail is not deployed"),
-        ("compose stop -t 60", "exceeds the grace period of service shop_web, 10s"),
-        ("compose down --rmi all", "unknown flag: --rmi"),
-        ("compose down web", "accepts no arguments"),
+        ("down -t 60", "exceeds the grace period of service shop_web, 10s"),
+        ("compose down wbe", "no such service: wbe"),
+        ("down web", "accepts no arguments"),
         ("up --env-file tag.env -d --wait-timeout 5", "add --wait"),
     ] {
         let refused = run(arguments, plain);
@@ -166,15 +166,10 @@ fn names_and_flags_that_cannot_be_applied_are_refused() {
 }
 
 #[test]
-fn stop_and_restart_follow_the_dependencies_and_need_no_variables() {
+fn stop_follows_the_dependencies_and_needs_no_variables() {
     let stopped = run("compose stop", plain).bodies("/update");
     let changes: Vec<Value> = stopped.iter().map(|it| json!([it["Name"], it["Labels"]["shoal.stopped"]])).collect();
     assert_eq!(changes, [json!(["shop_web", "true"]), json!(["shop_db", "true"])]);
-    let restarted = run("compose restart", |it| it.is("GET", "/tasks").then(|| ok(json!([task("web", "running")]))));
-    assert_eq!(restarted.code, 0, "{}", restarted.stderr);
-    let specs = restarted.bodies("/update");
-    let changes: Vec<Value> = specs.iter().map(|it| json!([it["Name"], it["TaskTemplate"]["ForceUpdate"]])).collect();
-    assert_eq!(changes, [json!(["shop_db", 1]), json!(["shop_web", 1])]);
 }
 
 #[test]
@@ -224,11 +219,13 @@ fn config_needs_no_daemon() {
 
 fn volumes(error: &str) -> FakeResponse {
     let own = json!({"com.docker.stack.namespace": "shop"});
+    let anonymous = json!({"com.docker.stack.namespace": "shop", "shoal.anonymous": "true"});
     let first = json!([
         {"Name": "shop_data", "Labels": own},
         {"Name": "shop_adopted", "Labels": {"com.docker.compose.project": "shop"}},
         {"Name": "shop_slot2", "Labels": own},
-        {"Name": "shop_web_tmp.1", "Labels": {"com.docker.stack.namespace": "shop", "shoal.anonymous": "true"}},
+        {"Name": "shop_web_tmp.1", "Labels": anonymous, "Records": [{"Service": "shop_web"}]},
+        {"Name": "shop_old_tmp.1", "Labels": anonymous, "Records": [{"Service": "shop_old"}]},
         {"Name": "shop_uploads-0123456789", "Labels": {"com.docker.stack.namespace": "shop", "shoal.fill-from": "a"}},
         {"Name": "shop_dump-1735689600", "Labels": own},
         {"Name": "shop_lost", "Unlisted": true},
@@ -258,7 +255,6 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
             "shop_adopted?node=a",
             "shop_slot2?node=a",
             "shop_web_tmp.1?node=a",
-            "shop_uploads-0123456789?node=a",
             "volume-records/shop_lost?node=a",
             "volume-records/shop_db-tmp-1?node=a",
             "shop_data?node=b"
@@ -266,6 +262,7 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
     );
     assert!(removed.stdout.contains("Removing volume shop_data on host2\n"), "{}", removed.stdout);
     assert!(removed.stderr.contains("Keeping volume shop_moved on host1"), "{}", removed.stderr);
+    assert_eq!(run("down --project-files", listed).deleted_volumes(), ["shop_uploads-0123456789?node=a"]);
     let refused = run("compose down -v", |it| it.is("GET", "/shoal/volumes").then(|| volumes("node host2 is down")));
     assert!(refused.code == 1 && refused.stderr.contains("node host2 is down"), "{}", refused.stderr);
     assert_eq!(refused.deleted_volumes(), [""; 0]);

@@ -5,6 +5,7 @@
 mod alerts;
 mod backups;
 mod compose_commands;
+mod compose_lifecycle;
 mod containers;
 mod contexts;
 mod convergence;

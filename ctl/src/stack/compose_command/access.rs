@@ -2,6 +2,8 @@
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
+use shoal_api::types::Service;
+use shoal_collections::IndirectSort;
 
 use super::deployed::Deployed;
 use crate::container::{CopyFlags, ExecFlags, Transfer};
@@ -10,6 +12,7 @@ use crate::flags::LogFlags;
 use crate::flags::pair::variable;
 use crate::output::console::{is_terminal, note};
 use crate::service::{copy_with_tasks, exec_in_task, print_logs};
+use crate::stack::containers::{Snapshot, container_id};
 use crate::stack::project::ProjectFlags;
 use crate::terminal::stdin_is_terminal;
 use crate::transport::Client;
@@ -18,6 +21,9 @@ use crate::transport::Client;
 pub(super) struct LogsArgs {
     #[command(flatten)]
     log: LogFlags,
+    /// Only the replica in this slot, or on this node in a global service
+    #[arg(long, value_name = "int")]
+    index: Option<String>,
     /// Print no colors; this is the default
     #[arg(long = "no-color")]
     _no_color: bool,
@@ -40,9 +46,9 @@ pub(super) struct ProcessFlags {
     interactive: Option<bool>,
     /// Allocate no pseudo-TTY (default: one if STDIN and STDOUT are terminals)
     #[arg(short = 'T', long, alias = "no-TTY")]
-    no_tty: bool,
-    /// Allocate a pseudo-TTY
-    #[arg(short, long, hide = true, conflicts_with = "no_tty")]
+    no_tty: Option<bool>,
+    /// Allocate a pseudo-TTY, unless the command reads STDIN and that is no terminal
+    #[arg(short, long, hide = true)]
     tty: Option<bool>,
     /// Username or UID (format: "NAME|UID[:GROUP|GID]")
     #[arg(short, long, value_name = "string")]
@@ -58,7 +64,12 @@ impl ProcessFlags {
     }
 
     pub(super) fn has_tty(&self) -> bool {
-        self.tty.unwrap_or(!self.no_tty && stdin_is_terminal() && is_terminal())
+        match (self.no_tty, self.tty) {
+            (Some(no_tty), _) => !no_tty,
+            // Scripts for Compose pass `-it` whether or not they have a terminal.
+            (None, Some(tty)) => tty && (stdin_is_terminal() || !self.is_interactive()),
+            (None, None) => stdin_is_terminal() && is_terminal(),
+        }
     }
 }
 
@@ -97,12 +108,21 @@ pub(super) struct CopyArgs {
 
 /// Prints the services one after another, unless it follows them. One that fails does not stop the others.
 pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let mut services = Deployed::fetch(client, project, &args.services).await?.selected();
+    let deployed = Deployed::fetch(client, project, &args.services).await?;
+    let mut services = deployed.selected();
+    if let Some(index) = &args.index {
+        let ([_], [service]) = (&args.services[..], &deployed.require()?.selected()[..]) else {
+            return Err(Error::usage("--index requires one service to be selected", "name one service"));
+        };
+        return replica_logs(client, &project.name()?, service, index, &args).await;
+    }
     if args.services.is_empty() {
         services.retain(|service| service.spec.task_template.log_driver.as_ref().is_none_or(|it| it.name != "none"));
+        services.retain(|service| deployed.outline.as_ref().is_none_or(|it| it.is_attached(&service.spec.name)));
     }
     let at_once = if args.log.follow { services.len().max(1) } else { 1 };
-    let streams = services.iter().map(|service| print_logs(client, service, args.log.clone(), args.no_log_prefix));
+    let streams =
+        services.iter().map(|service| print_logs(client, service, None, args.log.clone(), args.no_log_prefix));
     let mut outcomes = stream::iter(streams).buffer_unordered(at_once);
     let mut code = EXIT_SUCCESS;
     while let Some(outcome) = outcomes.next().await {
@@ -114,6 +134,29 @@ pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client
         }
     }
     Ok(code)
+}
+
+/// Prints the logs of a slot's tasks, oldest first. `--tail` counts in each, as it does for a service.
+async fn replica_logs(
+    client: &Client,
+    stack: &str,
+    service: &Service,
+    index: &str,
+    args: &LogsArgs,
+) -> Result<u8, Error> {
+    let snapshot = Snapshot::fetch(client, stack).await?;
+    let mut tasks: Vec<_> = snapshot.tasks_of(service).filter(|task| snapshot.index(service, task) == index).collect();
+    tasks.retain(|task| !container_id(task).is_empty());
+    tasks.indirect_sort_by(|left, right| left.created_at.cmp(&right.created_at));
+    let Some(newest) = tasks.last() else {
+        let message = format!("service {} has no container with the index {index}", args.services[0]);
+        return Err(Error::usage(message, "`shoal compose ps --all` lists the replicas"));
+    };
+    for task in &tasks {
+        let log = LogFlags { follow: args.log.follow && task.id == newest.id, ..args.log.clone() };
+        print_logs(client, service, Some(&task.id), log, args.no_log_prefix).await?;
+    }
+    Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {

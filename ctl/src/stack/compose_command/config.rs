@@ -1,19 +1,28 @@
 //! `shoal compose config`: prints the files as `up` reads them.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use serde_json::Value;
+use shoal_collections::SortedSet;
 use shoal_compose::{self as compose, Dialect};
 
 use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{print, print_line};
-use crate::stack::files::base;
+use crate::output::console::print;
+use crate::stack::files::{Reader, base};
 use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;
 use crate::stack::select;
 
+/// Each of these flags selects what is printed.
+const RESULTS: [&str; 8] = ["environment", "format", "images", "networks", "profiles", "quiet", "services", "volumes"];
+
 #[derive(Args, Debug)]
-#[command(group(clap::ArgGroup::new("output").args(["format", "images", "networks", "quiet", "services", "volumes"])))]
+#[command(group(clap::ArgGroup::new("result").args(RESULTS)))]
 pub(super) struct ConfigArgs {
+    /// Print the variables that the files can use, one per line
+    #[arg(long)]
+    environment: bool,
     /// Format output ("yaml", "json")
     #[arg(long, value_name = "string", value_parser = ["yaml", "json"])]
     format: Option<String>,
@@ -23,6 +32,24 @@ pub(super) struct ConfigArgs {
     /// Print the network names, one per line
     #[arg(long)]
     networks: bool,
+    /// Keep the env_file keys; this is the default
+    #[arg(long = "no-env-resolution")]
+    _no_env_resolution: bool,
+    /// Only merge the files: replace no variables, resolve no paths, `include` or `extends`, and keep all profiles
+    #[arg(long, conflicts_with_all = ["images", "names", "quiet"])]
+    no_interpolate: bool,
+    /// Add no defaults; this is the default
+    #[arg(long = "no-normalize")]
+    _no_normalize: bool,
+    /// Leave relative paths as they are
+    #[arg(long)]
+    no_path_resolution: bool,
+    /// Write to this file instead of STDOUT
+    #[arg(short, long, value_name = "string", conflicts_with = "quiet")]
+    pub(super) output: Option<PathBuf>,
+    /// Print the profile names, one per line
+    #[arg(long)]
+    profiles: bool,
     /// Only validate the files
     #[arg(short, long)]
     quiet: bool,
@@ -38,32 +65,67 @@ pub(super) struct ConfigArgs {
 }
 
 pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Error> {
+    let text = if args.environment {
+        lines(project.variables()?.iter().map(|(name, value)| format!("{name}={value}")))
+    } else if args.profiles {
+        profiles(project)?
+    } else if args.no_interpolate {
+        let (name, files) = project.find()?;
+        let document = Reader::new(Dialect::Project).merged(&files.compose_file, &files.directory()?, None)?;
+        render(args, name, document)?
+    } else {
+        resolved(args, project)?
+    };
+    match &args.output {
+        Some(path) => std::fs::write(path, text).map_err(Error::file("write", path))?,
+        None if args.quiet => {}
+        None => print(&text)?,
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+fn profiles(project: &ProjectFlags) -> Result<String, Error> {
+    project.find()?;
+    let mut document = project.outline(&[], &["profiles"])?.map(|outline| outline.document).unwrap_or_default();
+    let names: SortedSet<String> =
+        compose::services(&mut document).flat_map(|(_, service)| compose::texts(&service["profiles"])).collect();
+    Ok(lines(names.into_iter()))
+}
+
+fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> {
     let (name, mut files) = project.find()?;
     files.services.clone_from(&args.names);
     let (mut document, stack) = files.read(&name, Dialect::Project, true)?;
     let mut names = select::named(&stack, &args.names)?;
     select::add_dependencies(&stack, &mut names);
+    if args.images {
+        let services = stack.services.iter().filter(|service| names.contains(&service.spec.name));
+        return Ok(lines(services.map(|service| image(&service.spec).to_owned())));
+    }
     if let Some(services) = document["services"].as_object_mut() {
         services.retain(|key, _| names.contains(&compose::service_name(&name, key)));
     }
+    if !args.no_path_resolution {
+        compose::make_absolute(&mut document, base(&stack.directory));
+    }
+    // The output is a Compose file, whose variables will be replaced again.
+    Ok(render(args, name, document)?.replace('$', "$$"))
+}
+
+fn render(args: &ConfigArgs, name: String, mut document: Value) -> Result<String, Error> {
     let sections = [(args.services, "services"), (args.volumes, "volumes"), (args.networks, "networks")];
     if let Some((_, section)) = sections.into_iter().find(|(is_wanted, _)| *is_wanted) {
-        document[section].as_object().into_iter().flat_map(|it| it.keys()).try_for_each(|key| print_line(key))?;
-    } else if args.images {
-        let mut services = stack.services.iter().filter(|service| names.contains(&service.spec.name));
-        services.try_for_each(|service| print_line(image(&service.spec)))?;
-    } else if !args.quiet {
-        compose::make_absolute(&mut document, base(&stack.directory));
-        if let Some(sections) = document.as_object_mut() {
-            sections.shift_insert(0, "name".to_owned(), Value::String(name));
-        }
-        let text = if args.format.as_deref() == Some("json") {
-            format!("{document:#}\n")
-        } else {
-            serde_saphyr::to_string(&document).map_err(|source| Error::Yaml { source: Box::new(source) })?
-        };
-        // The output is a Compose file, whose variables will be replaced again.
-        print(&text.replace('$', "$$"))?;
+        return Ok(lines(document[section].as_object().into_iter().flat_map(|it| it.keys().cloned())));
     }
-    Ok(EXIT_SUCCESS)
+    if let Some(sections) = document.as_object_mut() {
+        sections.shift_insert(0, "name".to_owned(), Value::String(name));
+    }
+    if args.format.as_deref() == Some("json") {
+        return Ok(format!("{document:#}\n"));
+    }
+    serde_saphyr::to_string(&document).map_err(|source| Error::Yaml { source: Box::new(source) })
+}
+
+fn lines(items: impl Iterator<Item = String>) -> String {
+    items.map(|item| item + "\n").collect()
 }

@@ -1,58 +1,90 @@
-//! Finds a project's services in the swarm. It reads the files only for names that are not deployed, and for profiles.
+//! Finds the services in the swarm that a command is for.
+//!
+//! As in Compose, a command that changes services takes only those that the files name, because other files may
+//! describe other services of the stack. A command that only lists takes the whole stack, and so does any command that
+//! has `--project-name` without `--file`.
 
 use shoal_api::types::Service;
-use shoal_compose::{select_profiles, service_name};
+use shoal_compose::service_name;
+use shoal_plan::Names;
 use shoal_syntax::label::ONE_OFF_OF;
 
 use crate::error::Error;
 use crate::stack::members::stack_services;
+use crate::stack::outline::{Outline, SELECTING_KEYS};
 use crate::stack::project::ProjectFlags;
-use crate::stack::select::{self, Names};
-use crate::transport::{Client, Filters};
+use crate::stack::select;
+use crate::transport::Client;
 
 pub(super) struct Deployed {
     pub(super) stack: String,
     /// All services of the stack, without one-off jobs.
     pub(super) all: Vec<Service>,
+    one_offs: Vec<Service>,
     /// Those that the command is for. Some may be only in the files.
     pub(super) names: Names,
+    /// The files, if they limit the command.
+    pub(super) outline: Option<Outline>,
 }
 
 impl Deployed {
+    /// Selects the named services, or else those of the files' active profiles.
     pub(super) async fn fetch(client: &Client, project: &ProjectFlags, keys: &[String]) -> Result<Self, Error> {
-        let stack = project.name()?;
-        let mut all = stack_services(client, &stack).await?;
-        all.retain(|service| !service.spec.labels.contains_key(ONE_OFF_OF));
-        let full_name = |key: &String| service_name(&stack, key);
-        let mut known: Names = all.iter().map(|service| service.spec.name.clone()).collect();
-        if keys.iter().any(|key| !known.contains(&full_name(key))) {
-            let document = project.outline(&[])?.unwrap_or_default();
-            known.extend(document["services"].as_object().into_iter().flat_map(|it| it.keys()).map(full_name));
-        } else if keys.is_empty() && !project.profile.is_empty() {
-            for key in select_profiles(&mut project.outline(&[])?.unwrap_or_default(), &project.profile) {
-                known.remove(&full_name(&key));
-            }
+        let Some(outline) = project.given_outline(&[], &SELECTING_KEYS)? else {
+            return Self::fetch_stack(client, project, keys).await;
+        };
+        let names =
+            if keys.is_empty() { outline.active() } else { select::resolve(&outline.stack, keys, &outline.names())? };
+        let deployed = Self::unselected(client, outline.stack.clone()).await?;
+        Ok(Self { names, outline: Some(outline), ..deployed })
+    }
+
+    /// Selects the named services, or else all of the stack. It reads the files only for names that are not deployed.
+    pub(super) async fn fetch_stack(client: &Client, project: &ProjectFlags, keys: &[String]) -> Result<Self, Error> {
+        let deployed = Self::unselected(client, project.name()?).await?;
+        let mut known: Names = deployed.all.iter().map(|service| service.spec.name.clone()).collect();
+        if keys.iter().any(|key| !known.contains(&service_name(&deployed.stack, key))) {
+            known.extend(project.outline(&[], &[])?.iter().flat_map(Outline::names));
         }
-        let names = select::resolve(&stack, keys, &known)?;
-        Ok(Self { stack, all, names })
+        let names = select::resolve(&deployed.stack, keys, &known)?;
+        Ok(Self { names, ..deployed })
+    }
+
+    async fn unselected(client: &Client, stack: String) -> Result<Self, Error> {
+        let mut all = stack_services(client, &stack).await?;
+        let one_offs = all.extract_if(.., |service| service.spec.labels.contains_key(ONE_OFF_OF)).collect();
+        Ok(Self { stack, all, one_offs, names: Names::new(), outline: None })
     }
 
     pub(super) fn selected(&self) -> Vec<Service> {
         self.all.iter().filter(|service| self.names.contains(&service.spec.name)).cloned().collect()
     }
 
+    /// Like [`Self::selected`], with the services' one-off jobs.
+    pub(super) fn selected_with_one_offs(&self) -> Vec<Service> {
+        let is_selected =
+            |job: &&Service| job.spec.labels.get(ONE_OFF_OF).is_some_and(|name| self.names.contains(name));
+        let mut services = self.selected();
+        services.extend(self.one_offs.iter().filter(is_selected).cloned());
+        services
+    }
+
+    /// Returns the selected services that are only in the files.
+    pub(super) fn missing(&self) -> impl Iterator<Item = &String> {
+        self.names.iter().filter(|name| self.all.iter().all(|service| service.spec.name != **name))
+    }
+
     /// Fails unless there are selected services, and all of them are deployed.
     pub(super) fn require(self) -> Result<Self, Error> {
-        let subject = match self.names.iter().find(|name| self.all.iter().all(|it| it.spec.name != **name)) {
-            Some(name) => format!("service {}", select::key(&self.stack, name)),
-            None if self.names.is_empty() => format!("project {}", self.stack),
-            None => return Ok(self),
+        let subject = match self.missing().next() {
+            Some(name) => Some(format!("service {}", select::key(&self.stack, name))),
+            None if self.names.is_empty() => Some(format!("project {}", self.stack)),
+            None => None,
         };
-        Err(Error::usage(format!("{subject} is not deployed"), "run `shoal compose up --detach`"))
+        subject.map_or(Ok(self), |subject| Err(not_deployed(&subject)))
     }
 }
 
-/// Returns the filters that select the tasks of these services. There must be at least one.
-pub(super) fn task_filters(services: &[Service]) -> Filters {
-    Filters::from([("service".to_owned(), services.iter().map(|service| (service.id.clone(), true)).collect())])
+pub(super) fn not_deployed(subject: &str) -> Error {
+    Error::usage(format!("{subject} is not deployed"), "run `shoal compose up --detach`")
 }

@@ -1,11 +1,14 @@
-//! `shoal compose build` and `pull`. Both put images on the manager, and change no service.
+//! `shoal compose build`, `pull` and `push`. They work with the manager's images, and change no service.
 
 use clap::Args;
 use shoal_collections::SortedSet;
+use shoal_compose::Stack;
+use shoal_plan::Names;
 
+use super::options::Progress;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::variable;
-use crate::image::pull_image;
+use crate::image::{pull_image, push_image};
 use crate::output::console::note;
 use crate::output::screen::Screen;
 use crate::service::with_tag;
@@ -22,12 +25,27 @@ pub(super) struct BuildArgs {
     /// Do not use the cache
     #[arg(long)]
     no_cache: bool,
+    /// Build in parallel; this is the default
+    #[arg(long = "parallel", hide = true)]
+    _parallel: bool,
+    /// Leave no containers of steps behind; this is the default
+    #[arg(long = "force-rm", hide = true)]
+    _force_rm: bool,
+    /// How to show progress: "auto" or "tty" in place on a terminal, "plain" line by line, or "quiet"
+    #[arg(long, value_name = "string")]
+    progress: Option<Progress>,
     /// Always try to pull newer base images
     #[arg(long)]
     pull: bool,
+    /// Push the images that the files name
+    #[arg(long)]
+    push: bool,
     /// Suppress the build output
     #[arg(short, long)]
     quiet: bool,
+    /// An SSH agent's socket or keys for the builds (format: "default|ID[=SOCKET|KEY[,KEY]]")
+    #[arg(long, value_name = "list")]
+    ssh: Vec<String>,
     /// Also build the services' dependencies
     #[arg(long)]
     with_dependencies: bool,
@@ -47,6 +65,25 @@ pub(super) struct PullArgs {
     /// Also pull the images of the services' dependencies
     #[arg(long)]
     include_deps: bool,
+    /// Pull "always", the default, or only the images that are "missing" on the manager
+    #[arg(long, value_name = "string", value_parser = ["always", "missing"])]
+    policy: Option<String>,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct PushArgs {
+    /// Report failed pushes, but succeed
+    #[arg(long)]
+    ignore_push_failures: bool,
+    /// Also push the images of the services' dependencies
+    #[arg(long)]
+    include_deps: bool,
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
@@ -56,6 +93,7 @@ pub(super) struct PullArgs {
 }
 
 pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    args.progress.map_or(Ok(()), Progress::apply)?;
     let stack = project.load(&args.services, true)?;
     let mut names = select::named(&stack, &args.services)?;
     if args.with_dependencies {
@@ -64,11 +102,15 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
     let mut part = select::part(&stack, &names);
     for build in part.services.iter_mut().filter_map(|service| service.build.as_mut()) {
         build.args.extend_from_slice(&args.build_arg);
+        build.ssh.extend_from_slice(&args.ssh);
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     }
     if images::build(client, &part, false, args.quiet).await?.is_empty() {
         note("No service has a build key.");
+    }
+    if args.push {
+        Error::all(push_images(client, &stack, &names, args.quiet).await)?;
     }
     Ok(EXIT_SUCCESS)
 }
@@ -90,6 +132,8 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
     for name in &wanted {
         if built.contains(name) {
             note(&format!("Skipping {name}, which the project builds"));
+        } else if args.policy.as_deref() == Some("missing") && is_present(client, name).await? {
+            Screen::on_stderr(args.quiet).print_line(&format!("Skipping {name}, which the manager has"))?;
         } else if let Err(error) = pull_image(client, name, None, Screen::on_stderr(args.quiet)).await {
             if args.ignore_pull_failures && matches!(error, Error::Api { .. } | Error::Stream { .. }) {
                 note(error.report().trim_end());
@@ -99,4 +143,48 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
         }
     }
     Error::all(failures).map(|()| EXIT_SUCCESS)
+}
+
+async fn is_present(client: &Client, name: &str) -> Result<bool, Error> {
+    match client.get(format!("/images/{name}/json"), "inspect the image").done().await {
+        Err(Error::Api { status: 404, .. }) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
+pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let stack = project.load(&args.services, true)?;
+    let mut names = select::named(&stack, &args.services)?;
+    if args.include_deps {
+        select::add_dependencies(&stack, &mut names);
+    }
+    let mut failures = push_images(client, &stack, &names, args.quiet).await;
+    let is_ignored =
+        |error: &mut Error| args.ignore_push_failures && matches!(error, Error::Api { .. } | Error::Stream { .. });
+    failures.extract_if(.., is_ignored).for_each(|error| note(error.report().trim_end()));
+    Error::all(failures).map(|()| EXIT_SUCCESS)
+}
+
+/// Pushes the images that the services build and name, and returns the failures.
+async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool) -> Vec<Error> {
+    let mut wanted = SortedSet::new();
+    for service in stack.services.iter().filter(|service| names.contains(&service.spec.name)) {
+        let key = select::key(&stack.name, &service.spec.name);
+        let name = image(&service.spec);
+        // Such a name would lead to Docker Hub's official images.
+        let has_default_name = name == format!("{}-{key}", stack.name).to_lowercase();
+        match &service.build {
+            Some(build) if !has_default_name => {
+                wanted.insert(with_tag(name));
+                wanted.extend(build.tags.iter().map(|tag| with_tag(tag)));
+            }
+            _ if quiet => {}
+            _ => note(&format!("Skipping service {key}, which lacks a build key or an image key")),
+        }
+    }
+    let mut failures = Vec::new();
+    for name in &wanted {
+        failures.extend(push_image(client, name, false, quiet).await.err());
+    }
+    failures
 }

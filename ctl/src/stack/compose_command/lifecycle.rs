@@ -1,23 +1,31 @@
 //! `shoal compose stop`, `start` and `restart`, in the order of the dependencies.
 //!
-//! A stopped service has the label `shoal.stopped`, so that its state is in the swarm and the rest of its spec stays.
+//! `start` removes the label that `stop` has set. A container that has exited by itself starts again when its service's
+//! `ForceUpdate` rises.
 
 use clap::Args;
-use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
-use shoal_syntax::label::{SCHEDULE, STOPPED};
+use shoal_api::types::{Service, ServiceSpec, TaskState};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_plan::Names;
+use shoal_syntax::label::STOPPED;
 
-use super::deployed::{Deployed, task_filters};
+use super::deployed::{Deployed, not_deployed};
+use super::readiness::{self, Goal};
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::note;
-use crate::service::{UpdateOptions, fetch, is_stopped, send, watch_start};
-use crate::stack::managers::managers_are_current;
+use crate::output::screen::Screen;
+use crate::service::is_stopped;
+use crate::stack::containers::{Container, Snapshot, State, has_ended, is_cron_job};
+use crate::stack::members::stack_services;
+use crate::stack::order::{conditions, stages};
 use crate::stack::project::ProjectFlags;
+use crate::stack::stop::{Ending, change, end_services};
 use crate::stack::{select, wait};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct StopArgs {
-    /// Kill the tasks that still run after this many seconds (default: each service's stop_grace_period)
+    /// Kill the containers that still run after this many seconds (default: each service's stop_grace_period)
     #[arg(short, long, value_name = "int")]
     timeout: Option<u32>,
     /// Only these services
@@ -27,9 +35,9 @@ pub(super) struct StopArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct StartArgs {
-    /// Wait until the services are running and healthy; this is the default
-    #[arg(long = "wait")]
-    _wait: bool,
+    /// Wait until the services are running and healthy
+    #[arg(long)]
+    wait: bool,
     /// Stop waiting and fail after this many seconds
     #[arg(long, value_name = "int")]
     wait_timeout: Option<u32>,
@@ -40,119 +48,142 @@ pub(super) struct StartArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct RestartArgs {
-    /// Do not restart the services that depend on these; this is the default
-    #[arg(long = "no-deps")]
-    _no_deps: bool,
+    /// Do not restart the services that depend on these with `restart: true`
+    #[arg(long)]
+    no_deps: bool,
     #[command(flatten)]
     stop: StopArgs,
 }
 
+/// Says whether a service, the first argument, waits for the condition of a dependency, the second.
+type Awaits<'a> = &'a dyn Fn(&str, &str) -> bool;
+
 pub(super) async fn stop(args: StopArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let deployed = Deployed::fetch(client, project, &args.services).await?;
-    stop_all(client, &deployed.stack, deployed.selected(), args.timeout).await?;
+    end_services(client, &deployed.stack, deployed.selected(), Ending::Stop, args.timeout).await?;
     Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let Deployed { stack, mut all, mut names } = Deployed::fetch(client, project, &args.services).await?.require()?;
-    select::extend(&mut names, &|name| {
-        let found = all.iter().find(|service| service.spec.name == name);
-        found.map(|service| select::dependencies(&stack, &service.spec)).unwrap_or_default()
-    });
-    all.retain(|service| names.contains(&service.spec.name));
-    wait::within(args.wait_timeout, &stack, start_all(client, &stack, all)).await?;
+    let mut deployed = Deployed::fetch(client, project, &args.services).await?;
+    if deployed.all.is_empty() {
+        return Err(not_deployed(&format!("project {}", deployed.stack)));
+    }
+    if let Some(outline) = &deployed.outline {
+        deployed.names = outline.selected(&deployed.names);
+    } else {
+        select::extend(&mut deployed.names, &|name| {
+            let found = deployed.all.iter().find(|service| service.spec.name == name);
+            found.map(|service| select::dependencies(&deployed.stack, &service.spec)).unwrap_or_default()
+        });
+    }
+    report_missing(&deployed);
+    let Deployed { stack, names, .. } = &deployed;
+    let start = async {
+        start_services(client, stack, names).await?;
+        if args.wait { readiness::until_ready(client, stack, names, Goal::Healthy).await } else { Ok(()) }
+    };
+    wait::within(args.wait_timeout, stack, start).await?;
     Ok(EXIT_SUCCESS)
 }
 
 pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let StopArgs { timeout, services: keys } = args.stop;
-    let deployed = Deployed::fetch(client, project, &keys).await?.require()?;
-    let mut services = deployed.selected();
-    // A forced update would run a cron job outside its schedule.
-    services.retain(|service| !keys.is_empty() || !service.spec.labels.contains_key(SCHEDULE));
-    if timeout.is_some() {
-        stop_all(client, &deployed.stack, services.clone(), timeout).await?;
-    }
-    let has_files = |service: &Service| {
-        let container = service.spec.task_template.container_spec.as_ref();
-        container.is_some_and(|it| !it.configs.is_empty() || it.mounts.iter().any(|it| it.image_options.is_some()))
+    let mut deployed = Deployed::fetch(client, project, &keys).await?;
+    let passes_restart = |dependent: &str, dependency: &str| {
+        let mut needs = deployed.outline.iter().flat_map(|outline| outline.needs(dependent));
+        needs.any(|need| need.name == dependency && need.passes_restart)
     };
-    if services.iter().any(has_files) {
-        note("A restart keeps the read-only files of the last release; `shoal compose up --detach` sends your edits.");
+    if !args.no_deps {
+        let active = deployed.outline.as_ref().map(|outline| outline.active()).unwrap_or_default();
+        let dependents = |name: &str| active.iter().filter(|other| passes_restart(other, name)).cloned().collect();
+        select::extend(&mut deployed.names, &dependents);
     }
-    replace_tasks(client, &deployed.stack, services, "Restarting").await?;
+    report_missing(&deployed);
+    let mut services = deployed.selected();
+    // A cron job has nothing to restart. Naming it runs it outside its schedule.
+    for job in services.extract_if(.., |service| is_cron_job(service)).filter(|_| !keys.is_empty()) {
+        change(client, &job, &|spec| start_spec(spec, true)).await?;
+    }
+    let names = services.iter().map(|service| service.spec.name.clone()).collect();
+    end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
+    start_in_order(client, &deployed.stack, &names, &passes_restart).await?;
     Ok(EXIT_SUCCESS)
 }
 
-async fn stop_all(client: &Client, stack: &str, services: Vec<Service>, timeout: Option<u32>) -> Result<(), Error> {
-    wait::check_timeout(timeout, &services)?;
-    if !managers_are_current(client).await? {
-        return Err(Error::Unsupported { action: "stop the services" });
+/// As in Compose, it is no failure that some services have no containers.
+fn report_missing(deployed: &Deployed) {
+    for name in deployed.missing() {
+        let key = select::key(&deployed.stack, name);
+        note(&format!("Skipping service {key}, which is not deployed; `shoal compose up --detach` creates it"));
     }
-    for stage in stages(stack, services).iter().rev() {
-        for service in stage.iter().filter(|service| !is_stopped(&service.spec)) {
-            note(&format!("Stopping service {}", service.spec.name));
-            change(client, service, |spec| drop(spec.labels.insert(STOPPED.to_owned(), "true".to_owned()))).await?;
-        }
-        wait::until_stopped(client, &task_filters(stage), timeout).await?;
-    }
-    Ok(())
 }
 
-/// Starts the services that are stopped, or whose tasks have all ended, and waits for all.
-async fn start_all(client: &Client, stack: &str, mut services: Vec<Service>) -> Result<(), Error> {
-    let names = services.iter().map(|service| service.spec.name.clone()).collect();
-    let mut live: Vec<Task> = client.get("/tasks", "list the tasks").filters(&task_filters(&services)).fetch().await?;
-    live.retain(|task| task.desired_state < TaskState::Shutdown);
-    services.retain(|service| {
-        let wants_tasks = service.job_status.is_none() && service.service_status.is_some_and(|it| it.desired_tasks > 0);
-        is_stopped(&service.spec) || (wants_tasks && live.iter().all(|task| task.service_id != service.id))
-    });
-    replace_tasks(client, stack, services, "Starting").await?;
-    wait::until_running(client, stack, &names).await
+/// Starts those of the named services that are stopped or have exited, each once its dependencies' conditions hold.
+pub(super) async fn start_services(client: &Client, stack: &str, names: &Names) -> Result<(), Error> {
+    start_in_order(client, stack, names, &|_, dependency| names.contains(dependency)).await
 }
 
-/// Gives each service new tasks, and waits until they run.
-pub(super) async fn replace_tasks(
-    client: &Client,
-    stack: &str,
-    services: Vec<Service>,
-    verb: &str,
-) -> Result<(), Error> {
-    for stage in stages(stack, services) {
+async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awaits<'_>) -> Result<(), Error> {
+    let all = stack_services(client, stack).await?;
+    let selected = all.iter().filter(|service| names.contains(&service.spec.name)).cloned().collect();
+    for stage in stages(stack, selected) {
+        let mut goals = SortedMap::new();
         for service in &stage {
-            note(&format!("{verb} service {}", service.spec.name));
-            let edit = |spec: &mut ServiceSpec| {
-                if is_stopped(spec) {
-                    spec.labels.remove(STOPPED);
-                } else {
-                    spec.task_template.force_update += 1;
+            for (name, condition) in conditions(stack, service) {
+                if awaits(&service.spec.name, &name) {
+                    require_dependency(stack, &all, service, &name)?;
+                    goals.insert(name, Goal::from(condition));
                 }
-            };
-            change(client, service, edit).await?;
+            }
         }
-        for service in &stage {
-            watch_start(client, &service.spec.name).await?;
-        }
+        readiness::until_reached(client, stack, goals).await?;
+        start_stage(client, stack, &all, stage).await?;
     }
     Ok(())
 }
 
-async fn change(client: &Client, service: &Service, edit: fn(&mut ServiceSpec)) -> Result<(), Error> {
-    let current = fetch(client, &service.id).await?;
-    let mut spec = current.spec.clone();
-    edit(&mut spec);
-    send(client, &current, &spec, UpdateOptions::default()).await
+async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<Service>) -> Result<(), Error> {
+    let snapshot = Snapshot::fetch(client, stack).await?;
+    let mut started = Vec::new();
+    let mut earlier = SortedSet::new();
+    for service in stage {
+        let containers = snapshot.containers(std::slice::from_ref(&service));
+        let has_exited = !is_cron_job(&service) && containers.iter().any(has_exited_by_itself);
+        if !has_exited && !is_stopped(&service.spec) {
+            continue;
+        }
+        if has_exited {
+            // The managers hold a forced update until the dependencies exist.
+            let dependencies = select::dependencies(stack, &service.spec);
+            dependencies.iter().try_for_each(|name| require_dependency(stack, all, &service, name))?;
+        }
+        Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
+        change(client, &service, &|spec| start_spec(spec, has_exited)).await?;
+        let replaced = snapshot
+            .tasks_of(&service)
+            .filter(|it| has_exited || has_ended(it) || it.desired_state >= TaskState::Shutdown);
+        earlier.extend(replaced.map(|task| task.id.clone()));
+        started.push(service);
+    }
+    readiness::until_started(client, stack, &started, &earlier).await
 }
 
-/// Groups the services so that each comes after those that it depends on.
-fn stages(stack: &str, mut rest: Vec<Service>) -> Vec<Vec<Service>> {
-    let mut stages = Vec::new();
-    while !rest.is_empty() {
-        let names: select::Names = rest.iter().map(|service| service.spec.name.clone()).collect();
-        let is_due = |it: &mut Service| select::dependencies(stack, &it.spec).iter().all(|name| !names.contains(name));
-        let due: Vec<Service> = rest.extract_if(.., is_due).collect();
-        stages.push(if due.is_empty() { std::mem::take(&mut rest) } else { due });
+fn has_exited_by_itself(container: &Container<'_>) -> bool {
+    container.state == State::Exited && container.task.status.state != TaskState::Shutdown
+}
+
+fn start_spec(spec: &mut ServiceSpec, replaces_tasks: bool) {
+    spec.labels.remove(STOPPED);
+    if replaces_tasks {
+        spec.task_template.force_update += 1;
     }
-    stages
+}
+
+fn require_dependency(stack: &str, all: &[Service], dependent: &Service, name: &str) -> Result<(), Error> {
+    if all.iter().any(|service| service.spec.name == name) {
+        return Ok(());
+    }
+    let dependent = select::key(stack, &dependent.spec.name);
+    Err(not_deployed(&format!("service {}, on which {dependent} depends,", select::key(stack, name))))
 }

@@ -10,7 +10,7 @@ use shoal_compose::Stack;
 use shoal_syntax::label::STOPPED;
 
 use super::access::ProcessFlags;
-use super::lifecycle::replace_tasks;
+use super::lifecycle::start_services;
 use crate::container::check_terminal;
 use crate::error::Error;
 use crate::flags::pair::environment;
@@ -75,7 +75,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     let mut stopped = known.services.clone();
     stopped
         .retain(|service| service.spec.name != name && names.contains(&service.spec.name) && is_stopped(&service.spec));
-    replace_tasks(client, &stack.name, stopped, "Starting").await?;
+    start_services(client, &stack.name, &stopped.into_iter().map(|service| service.spec.name).collect()).await?;
     names.retain(|name| known.service(name).is_none());
     let outcome = match release(client, stack, &name, names, args.images).await {
         Ok(()) => run_task(client, &name, &spec).await,

@@ -50,3 +50,51 @@ fn only_down_with_volumes_deletes_the_data() {
     project.shoal("compose up -d").ok();
     assert_eq!(project.shoal("compose exec db ls /data").ok(), "");
 }
+
+const TEST_FILE: &str = "
+services:
+  slow:
+    image: IMAGE
+    restart: always
+    stop_grace_period: 1s
+    command: [sh, -c, 'trap \"sleep 3; echo flushed; exit\" TERM; echo ready; while sleep 0.1; do :; done']
+    ports: ['8080:80']
+    volumes: [/scratch]
+  check:
+    image: IMAGE
+    depends_on: [slow]
+    command: [sh, -c, 'echo checked; exit 3']
+";
+
+#[test]
+fn the_files_of_a_test_leave_the_other_services_alone() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    let project = Project::new(&swarm);
+    project.write("compose.yaml", &FILE.replace("IMAGE", &image));
+    project.write("test.yaml", &TEST_FILE.replace("IMAGE", &image));
+    let test = |arguments: &str| project.shoal(&format!("compose -f test.yaml {arguments}"));
+    project.shoal("compose up --wait").ok();
+    project.shoal("compose exec db sh -c 'echo row >/data/rows'").ok();
+
+    let attached = test("up --exit-code-from check");
+    assert_eq!(attached.code, 3, "{}", attached.stderr);
+    assert_has(&attached.stdout, &["check-1  | checked", "slow-1   | ready", "check-1 exited with code 3"]);
+
+    test("start slow").ok();
+    assert_eq!(test("port slow 80").ok(), "0.0.0.0:8080");
+    assert_has(test("top slow").ok(), &["echo ready"]);
+    test("restart --timeout 20 slow").ok();
+    assert_has(test("logs --index 1 slow").ok(), &["flushed"]);
+    test("kill").ok();
+    assert_eq!(test("ps --services").ok(), "db");
+    assert_has(test("events --since 1h --until 0s check").ok(), &["container die", "exitCode=3"]);
+
+    assert_has(test("down --volumes").ok(), &["Removing service shop_slow", "Removing volume shop_slow-scratch"]);
+    assert_eq!(
+        project.shoal("compose ls --format json").ok(),
+        r#"[{"Name":"shop","Status":"running(1)","ConfigFiles":""}]"#
+    );
+    assert_eq!(project.shoal("compose exec db cat /data/rows").ok(), "row");
+}

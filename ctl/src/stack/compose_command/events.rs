@@ -1,0 +1,112 @@
+//! `shoal compose events`: the events of the project's tasks, which the managers have for all nodes, as those of
+//! containers.
+
+use clap::Args;
+use serde_json::json;
+use shoal_api::types::{EventMessage, Task};
+use shoal_collections::SortedMap;
+use time::OffsetDateTime;
+use time::format_description::BorrowedFormatItem;
+use time::format_description::well_known::Rfc3339;
+use time::macros::format_description;
+
+use super::deployed::Deployed;
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::timestamp::unix_timestamp;
+use crate::output::console::print_line;
+use crate::stack::containers::{container_id, exit_code};
+use crate::stack::members::stack_filters;
+use crate::stack::project::ProjectFlags;
+use crate::stack::select;
+use crate::transport::Client;
+use crate::transport::stream::JsonStream;
+
+const ACTION: &str = "read the events";
+const LAYOUT: &[BorrowedFormatItem<'_>] =
+    format_description!("[year]-[month]-[day] [hour]:[minute]:[second].[subsecond digits:6]");
+
+#[derive(Args, Debug)]
+pub(super) struct EventsArgs {
+    /// Print each event as a JSON object
+    #[arg(long)]
+    json: bool,
+    /// Show all events created since timestamp
+    #[arg(long, value_name = "string")]
+    since: Option<String>,
+    /// Stream events until this timestamp
+    #[arg(long, value_name = "string")]
+    until: Option<String>,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub(super) async fn events(args: EventsArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let deployed = Deployed::fetch_stack(client, project, &args.services).await?;
+    let mut filters = stack_filters(&deployed.stack);
+    filters.insert("type".to_owned(), [("task".to_owned(), true)].into());
+    let now = OffsetDateTime::now_utc();
+    let mut call = client.get("/events", ACTION).filters(&filters);
+    if let Some(since) = &args.since {
+        call = call.query("since", unix_timestamp("since", since, now)?);
+    }
+    if let Some(until) = &args.until {
+        call = call.query("until", unix_timestamp("until", until, now)?);
+    }
+    let mut stream = JsonStream::new(call.response().await?.into_body(), ACTION);
+    while let Some(event) = stream.next::<EventMessage>().await? {
+        let service = attribute(&event, "service");
+        let is_asked_for = args.services.is_empty() || deployed.names.contains(service);
+        if let Some(action) = action(&event).filter(|_| is_asked_for) {
+            print_event(client, &event, action, select::key(&deployed.stack, service), args.json).await?;
+        }
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+fn attribute<'a>(event: &'a EventMessage, key: &str) -> &'a str {
+    event.actor.attributes.get(key).map_or("", String::as_str)
+}
+
+/// Returns the container's event that a task's stands for, if any.
+fn action(event: &EventMessage) -> Option<&'static str> {
+    let is_up = |state: &str| matches!(state, "starting" | "running");
+    let before = attribute(event, "state.old");
+    let after = attribute(event, "state.new");
+    match event.action.as_str() {
+        "create" => Some("create"),
+        "remove" => Some("destroy"),
+        _ if is_up(after) && !is_up(before) => Some("start"),
+        _ if matches!(after, "complete" | "failed") || (after == "shutdown" && is_up(before)) => Some("die"),
+        _ => None,
+    }
+}
+
+async fn print_event(
+    client: &Client,
+    event: &EventMessage,
+    action: &str,
+    service: &str,
+    as_json: bool,
+) -> Result<(), Error> {
+    let mut attributes = SortedMap::from([("name", attribute(event, "name").to_owned())]);
+    // A task that has no container, or is gone, is known by its own ID.
+    let mut id = event.actor.id.clone();
+    if let Ok(task) = client.get(format!("/tasks/{id}"), ACTION).fetch::<Task>().await {
+        attributes.extend(task.spec.container_spec.as_ref().map(|spec| ("image", spec.image.clone())));
+        if action == "die" {
+            attributes.insert("exitCode", exit_code(&task).to_string());
+        }
+        if !container_id(&task).is_empty() {
+            container_id(&task).clone_into(&mut id);
+        }
+    }
+    let time = OffsetDateTime::from_unix_timestamp_nanos(event.time_nano.into()).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    if as_json {
+        let time = time.format(&Rfc3339).unwrap_or_default();
+        let object = json!({"action": action, "attributes": attributes, "id": id, "service": service, "time": time, "type": "container"});
+        return print_line(&object.to_string());
+    }
+    let pairs: Vec<String> = attributes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    print_line(&format!("{} container {action} {id} ({})", time.format(LAYOUT).unwrap_or_default(), pairs.join(", ")))
+}

@@ -1,0 +1,112 @@
+//! `shoal compose kill`. As in Docker, a container that a signal has ended stays stopped, whatever its restart policy.
+
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::try_join_all;
+use shoal_api::types::{RestartCondition, Service, Task};
+
+use super::deployed::Deployed;
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::limits::SIGNAL_EXIT_WAIT;
+use crate::output::console::note;
+use crate::output::screen::Screen;
+use crate::stack::containers::{Container, Snapshot, State, container_id, restart_condition};
+use crate::stack::project::ProjectFlags;
+use crate::stack::stop::{exits_within, mark_stopped};
+use crate::stack::wait::{self, grace_period, send_signal};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(super) struct KillArgs {
+    /// Also kill the stack's services that are not in the files
+    #[arg(long)]
+    remove_orphans: Option<bool>,
+    /// The signal to send
+    #[arg(short, long, value_name = "string", default_value = "SIGKILL")]
+    signal: String,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let deployed = if project.removes_orphans(args.remove_orphans)? {
+        Deployed::fetch_stack(client, project, &args.services).await?
+    } else {
+        Deployed::fetch(client, project, &args.services).await?
+    };
+    kill_services(client, &deployed.stack, &deployed.selected_with_one_offs(), &args.signal).await?;
+    Ok(EXIT_SUCCESS)
+}
+
+pub(super) async fn kill_services(
+    client: &Client,
+    stack: &str,
+    services: &[Service],
+    signal: &str,
+) -> Result<(), Error> {
+    let snapshot = Snapshot::fetch(client, stack).await?;
+    let mut containers = snapshot.containers(services);
+    containers.retain(|container| !matches!(container.state, State::Created | State::Exited));
+    if containers.is_empty() {
+        note("No container to kill");
+        return Ok(());
+    }
+    let mut failures = Vec::new();
+    let mut ended = Vec::new();
+    for service in services {
+        let own: Vec<&Container<'_>> = containers.iter().filter(|it| it.service.id == service.id).collect();
+        if own.is_empty() {
+            continue;
+        }
+        Screen::on_stderr(false).print_line(&format!("Sending {signal} to service {}", service.spec.name))?;
+        match kill_service(client, service, &own, signal).await {
+            Ok(true) => ended.extend(own.iter().map(|container| &container.task.id)),
+            Ok(false) => {}
+            Err(error) => failures.push(error),
+        }
+    }
+    // The next command must find them exited.
+    wait::until_stopped(client, stack, &|task: &Task| ended.contains(&&task.id), None, Screen::Quiet).await?;
+    Error::all(failures)
+}
+
+/// Returns whether the signal has ended all the containers.
+async fn kill_service(
+    client: &Client,
+    service: &Service,
+    containers: &[&Container<'_>],
+    signal: &str,
+) -> Result<bool, Error> {
+    if let Some(lost) = containers.iter().find(|container| container.state == State::Unreachable) {
+        return Err(Error::Task {
+            message: format!(
+                "container {} cannot be signalled, because its node {} is unreachable",
+                lost.name, lost.hostname
+            ),
+            hint: "`shoal compose stop` stops it when the node is back".to_owned(),
+        });
+    }
+    let name = signal.to_uppercase();
+    let name = name.trim_start_matches("SIG");
+    let restarts = restart_condition(service) != RestartCondition::None;
+    let patience = match name {
+        "KILL" | "9" => SIGNAL_EXIT_WAIT,
+        // Only an exit that the client sees can keep the service from restarting.
+        "TERM" | "15" | "INT" | "2" | "QUIT" | "3" if restarts => grace_period(&service.spec),
+        _ => Duration::ZERO,
+    };
+    let running: Vec<&str> =
+        containers.iter().filter(|it| it.state == State::Running).map(|it| container_id(&it.task)).collect();
+    try_join_all(running.iter().map(|id| send_signal(client, id, signal))).await?;
+    if patience.is_zero() {
+        return Ok(false);
+    }
+    let exits = try_join_all(running.iter().map(|id| exits_within(client, id, patience))).await?;
+    let have_ended = !exits.contains(&false);
+    if have_ended && restarts {
+        mark_stopped(client, service).await?;
+    }
+    Ok(have_ended && (restarts || running.len() == containers.len()))
+}

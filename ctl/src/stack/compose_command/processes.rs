@@ -1,0 +1,75 @@
+//! `shoal compose top` and `stats`: what the containers run, and what that uses.
+
+use clap::Args;
+use shoal_api::types::ProcessList;
+
+use super::deployed::Deployed;
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::node::SampleFlags;
+use crate::output::console::print_formatted;
+use crate::output::table::aligned;
+use crate::service::print_stats;
+use crate::stack::containers::{Snapshot, State, container_id, has_started, service_key};
+use crate::stack::project::ProjectFlags;
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(super) struct TopArgs {
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct StatsArgs {
+    #[arg(short, long, hide = true)]
+    all: bool,
+    #[command(flatten)]
+    samples: SampleFlags,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Only these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub(super) async fn top(args: TopArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let deployed = Deployed::fetch_stack(client, project, &args.services).await?;
+    let services = deployed.selected_with_one_offs();
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    let mut failures = Vec::new();
+    for container in Snapshot::fetch(client, &deployed.stack).await?.containers(&services) {
+        if !matches!(container.state, State::Running | State::Unreachable) || !has_started(&container.task) {
+            continue;
+        }
+        let call = client.get(format!("/containers/{}/top", container_id(&container.task)), "list the processes");
+        let list: ProcessList = match call.fetch().await {
+            Ok(list) => list,
+            // It has just ended.
+            Err(Error::Api { status: 409, .. }) => continue,
+            Err(error) => {
+                failures.push(error);
+                continue;
+            }
+        };
+        if rows.is_empty() {
+            rows.push([vec!["SERVICE".to_owned(), "#".to_owned()], list.titles].concat());
+        }
+        let start = vec![service_key(&deployed.stack, container.service).to_owned(), container.index().to_owned()];
+        rows.extend(list.processes.into_iter().map(|process| [start.clone(), process].concat()));
+    }
+    print_formatted(&aligned(&rows))?;
+    Error::all(failures).map(|()| EXIT_SUCCESS)
+}
+
+pub(super) async fn stats(args: StatsArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    if args.all {
+        return Err(Error::usage(
+            "the nodes measure only running containers",
+            "omit --all, and see `shoal compose ps --all`",
+        ));
+    }
+    let deployed = Deployed::fetch_stack(client, project, &args.services).await?.require()?;
+    print_stats(client, args.samples, args.no_trunc, deployed.names.into_iter().collect()).await
+}

@@ -1,0 +1,75 @@
+//! `shoal compose ls`: the stacks, with the states of their containers.
+
+use clap::Args;
+use serde_json::{Value, json};
+use shoal_api::types::Service;
+use shoal_collections::SortedMap;
+use shoal_compose::STACK_LABEL;
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::output::console::{print_formatted, print_line};
+use crate::output::table::aligned;
+use crate::stack::containers::{Snapshot, State};
+use crate::transport::Client;
+
+#[derive(Args, Debug)]
+pub(super) struct ProjectsArgs {
+    /// Also show the containers that are stopped, and the projects that have only those
+    #[arg(short, long)]
+    all: bool,
+    /// Show only the projects whose names contain a text: "name=TEXT", with ^ or $ for the start or the end
+    #[arg(long, value_name = "filter", value_parser = name_filter)]
+    filter: Vec<String>,
+    /// Format output ("table", "json")
+    #[arg(long, value_name = "string", default_value = "table", value_parser = ["table", "json"])]
+    format: String,
+    /// Only display the names
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+fn name_filter(text: &str) -> Result<String, &'static str> {
+    let pattern = text.strip_prefix("name=").ok_or("the only filter is name=TEXT")?;
+    let literal = pattern.trim_start_matches('^').trim_end_matches('$');
+    if literal.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_')) {
+        Ok(pattern.to_owned())
+    } else {
+        Err("of regular expressions, only ^ and $ are supported")
+    }
+}
+
+pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Error> {
+    let all: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+    let mut stacks: SortedMap<String, Vec<Service>> = SortedMap::new();
+    for service in all {
+        if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
+            stacks.entry(stack.clone()).or_default().push(service);
+        }
+    }
+    stacks.retain(|name, _| args.filter.is_empty() || args.filter.iter().any(|it| format!("^{name}$").contains(it)));
+    let mut projects = Vec::new();
+    for (name, services) in stacks {
+        let mut counts: SortedMap<&str, usize> = SortedMap::new();
+        for container in Snapshot::fetch(client, &name).await?.containers(&services) {
+            if args.all || !matches!(container.state, State::Created | State::Exited) {
+                *counts.entry(container.state.name()).or_default() += 1;
+            }
+        }
+        if !counts.is_empty() {
+            let states: Vec<String> = counts.iter().map(|(state, count)| format!("{state}({count})")).collect();
+            projects.push((name, states.join(", ")));
+        }
+    }
+    // The swarm does not know the files that a release came from.
+    if args.quiet {
+        projects.iter().try_for_each(|(name, _)| print_line(name))?;
+    } else if args.format == "json" {
+        let objects = projects.iter().map(|(name, status)| json!({"Name": name, "Status": status, "ConfigFiles": ""}));
+        print_line(&objects.collect::<Value>().to_string())?;
+    } else {
+        let mut rows = vec![vec!["NAME".to_owned(), "STATUS".to_owned()]];
+        rows.extend(projects.into_iter().map(|(name, status)| vec![name, status]));
+        print_formatted(&aligned(&rows))?;
+    }
+    Ok(EXIT_SUCCESS)
+}

@@ -1,0 +1,176 @@
+//! Waits until services have started, are healthy or have completed, and fails where Compose does.
+
+use shoal_api::types::{Service, Task, TaskState};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_plan::Names;
+
+use crate::error::{Error, Operation};
+use crate::follow::Follow;
+use crate::output::screen::{Line, Screen};
+use crate::service::{is_stopped, print_task_tail, slot_or_node};
+use crate::stack::containers::{
+    Container, Health, Snapshot, State, exit_code, exit_status, has_started, is_cron_job, stays_ended,
+};
+use crate::stack::members::stack_services;
+use crate::stack::order::{self, Condition};
+use crate::transport::Client;
+
+/// What every container of a service must reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// It runs, and has passed its health check if it has one. Any exit is a failure.
+    Healthy,
+    /// It is healthy, or has exited with 0. A crash is a failure even if the container restarts.
+    HealthyOrCompleted,
+    Completed,
+}
+
+enum Verdict {
+    Met,
+    Open,
+    Failed(String),
+}
+
+impl From<Condition> for Goal {
+    fn from(condition: Condition) -> Self {
+        match condition {
+            Condition::Healthy => Self::Healthy,
+            Condition::Completed => Self::Completed,
+        }
+    }
+}
+
+/// Waits until the named services reach `goal`. Jobs, and services whose completion another awaits, must complete.
+pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goal: Goal) -> Result<(), Error> {
+    let mut services = stack_services(client, stack).await?;
+    services.retain(|service| names.contains(&service.spec.name));
+    let conditions: Vec<_> = services.iter().flat_map(|service| order::conditions(stack, service)).collect();
+    let goal_of = |service: &Service| {
+        let is_awaited = conditions.contains(&(service.spec.name.clone(), Condition::Completed));
+        if is_awaited || service.job_status.is_some() { Goal::Completed } else { goal }
+    };
+    let goals = services.iter().map(|service| (service.spec.name.clone(), goal_of(service))).collect();
+    until_reached(client, stack, goals).await
+}
+
+/// Waits until each service has reached its goal once.
+pub(super) async fn until_reached(
+    client: &Client,
+    stack: &str,
+    mut goals: SortedMap<String, Goal>,
+) -> Result<(), Error> {
+    let mut follow = Follow::new(Operation::Project, Screen::on_stderr(false))?;
+    while !goals.is_empty() {
+        let services = follow.fetch(|| stack_services(client, stack)).await?;
+        let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
+        goals.retain(|name, _| services.iter().any(|service| service.spec.name == *name));
+        for service in &services {
+            let Some(goal) = goals.get(&service.spec.name).copied() else { continue };
+            let containers = snapshot.containers(std::slice::from_ref(service));
+            let mut is_reached = containers.len() as u64 >= expected_containers(service);
+            for container in containers.iter().filter(|_| !is_cron_job(service)) {
+                match judge(client, container, goal).await? {
+                    Verdict::Met => {}
+                    Verdict::Open => {
+                        is_reached = false;
+                        show_obstacle(&mut follow.screen, &container.name, &container.task)?;
+                    }
+                    Verdict::Failed(reason) => {
+                        drop(follow);
+                        return Err(failure(client, service, &container.task, &container.name, &reason).await);
+                    }
+                }
+            }
+            if is_reached {
+                goals.remove(&service.spec.name);
+            }
+        }
+        if !goals.is_empty() {
+            follow.pause().await?;
+        }
+    }
+    Ok(())
+}
+
+async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result<Verdict, Error> {
+    let task = &container.task;
+    Ok(match container.state {
+        State::Created if is_stopped(&container.service.spec) => Verdict::Failed("is stopped".to_owned()),
+        State::Restarting if goal == Goal::HealthyOrCompleted => Verdict::Failed("has failed and restarts".to_owned()),
+        State::Created | State::Restarting | State::Unreachable => Verdict::Open,
+        State::Running if goal == Goal::Completed => Verdict::Open,
+        State::Running => match container.health() {
+            Some(Health::Unhealthy) => Verdict::Failed("is unhealthy".to_owned()),
+            Some(Health::Starting) => Verdict::Open,
+            Some(Health::Healthy) | None => Verdict::Met,
+        },
+        State::Exited if goal != Goal::Healthy && task.status.state == TaskState::Complete => Verdict::Met,
+        State::Exited if !stays_ended(client, container.service, task).await? => Verdict::Open,
+        State::Exited if goal != Goal::Healthy && exit_status(task) == 0 => Verdict::Met,
+        State::Exited if has_started(task) => Verdict::Failed(format!("exited ({})", exit_code(task))),
+        State::Exited => Verdict::Failed(format!("did not start: {}", task.status.err)),
+    })
+}
+
+/// Waits until each service's slots have a task that has started, and that is not among the `earlier` ones.
+pub(super) async fn until_started(
+    client: &Client,
+    stack: &str,
+    services: &[Service],
+    earlier: &SortedSet<String>,
+) -> Result<(), Error> {
+    let mut follow = Follow::new(Operation::Project, Screen::on_stderr(false))?;
+    loop {
+        let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
+        let mut are_started = true;
+        for service in services.iter().filter(|service| !is_cron_job(service)) {
+            let mut started = SortedSet::new();
+            let mut open = SortedSet::new();
+            for task in snapshot.tasks_of(service).filter(|task| !earlier.contains(&task.id)) {
+                let slot = slot_or_node(task, Some(&service.spec.mode));
+                let name = format!("{}.{}", service.spec.name, snapshot.index(service, task));
+                if has_started(task) {
+                    started.insert(slot);
+                } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
+                    drop(follow);
+                    return Err(
+                        failure(client, service, task, &name, &format!("did not start: {}", task.status.err)).await
+                    );
+                } else if task.desired_state < TaskState::Shutdown {
+                    show_obstacle(&mut follow.screen, &name, task)?;
+                    open.insert(slot);
+                }
+            }
+            are_started &=
+                started.len() as u64 >= expected_containers(service) && open.iter().all(|it| started.contains(it));
+        }
+        if are_started {
+            return Ok(());
+        }
+        follow.pause().await?;
+    }
+}
+
+/// The tasks of a job or a global service are not known in advance, so it counts as one.
+fn expected_containers(service: &Service) -> u64 {
+    let mode = &service.spec.mode;
+    let is_empty_job = mode.replicated_job.as_ref().is_some_and(|job| job.total_completions == Some(0));
+    if is_cron_job(service) || is_empty_job {
+        return 0;
+    }
+    mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1)
+}
+
+fn show_obstacle(screen: &mut Screen, name: &str, task: &Task) -> Result<(), Error> {
+    if task.status.err.is_empty() { Ok(()) } else { screen.show(&Line::new(name, &task.status.err)) }
+}
+
+async fn failure(client: &Client, service: &Service, task: &Task, name: &str, reason: &str) -> Error {
+    if !task.id.is_empty() {
+        print_task_tail(client, &service.spec.name, &task.id).await;
+    }
+    Error::Task {
+        message: format!("container {name} {reason}"),
+        hint: "see `shoal compose ps --all` and `shoal compose logs`".to_owned(),
+    }
+}

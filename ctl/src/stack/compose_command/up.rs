@@ -1,0 +1,324 @@
+//! `shoal compose up`, `create` and `scale`: release a project with Compose's life cycle.
+//!
+//! The release ends when the containers have started. `up` then returns, waits for their health, or stays attached.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::Args;
+use shoal_compose::service_name;
+use shoal_plan::{Meaning, Names, Recreate};
+
+use super::attach::{AttachFlags, Session};
+use super::options::Options;
+use super::readiness::{self, Goal};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::duration::PositiveNanoseconds;
+use crate::output::console::is_terminal;
+use crate::stack::deploy::DeployFlags;
+use crate::stack::images::ImageFlags;
+use crate::stack::managers::managers_are_current;
+use crate::stack::members::stack_services;
+use crate::stack::project::ProjectFlags;
+use crate::stack::up::{Selection, SelectionFlags};
+use crate::stack::{select, wait};
+use crate::transport::Client;
+
+// `--timeout` has Compose's meaning too, so the release's own flag of that name steps aside.
+#[derive(Args, Debug)]
+#[command(mut_arg("timeout", |timeout| timeout.long("release-timeout").hide(true)))]
+#[command(mut_arg("detach", |detach| detach.help("Return once the containers have started, and follow no logs")))]
+pub(super) struct ComposeUpArgs {
+    #[command(flatten)]
+    selection: SelectionFlags,
+    #[command(flatten)]
+    containers: ContainerFlags,
+    #[command(flatten)]
+    attach: AttachFlags,
+    /// Also give the dependencies of the named services new containers
+    #[arg(long)]
+    always_recreate_deps: bool,
+    #[arg(long, hide = true)]
+    menu: bool,
+    /// Do not release the dependencies of the named services
+    #[arg(long)]
+    no_deps: bool,
+    /// Leave the new and changed services stopped
+    #[arg(long)]
+    no_start: bool,
+    /// Suppress the output of builds, with the rest of the progress
+    #[arg(long)]
+    quiet_build: bool,
+    /// Give the named services, or all, new containers with new anonymous volumes
+    #[arg(short = 'V', long)]
+    renew_anon_volumes: bool,
+    /// A number of seconds after which a container that must stop is killed. Or a duration such as 5m: fail unless all
+    /// services are ready in that time
+    #[arg(short = 't', long = "timeout", value_name = "int|duration")]
+    any_timeout: Option<Timeout>,
+    /// Return once every service is running and healthy, and fail if one is unhealthy or exits
+    #[arg(long)]
+    wait: bool,
+    /// Stop waiting and fail after this many seconds; the release continues
+    #[arg(long, value_name = "int")]
+    wait_timeout: Option<u32>,
+    #[arg(short, long, hide = true)]
+    watch: bool,
+    #[command(flatten)]
+    deploy: DeployFlags,
+}
+
+/// The flags that `up` shares with `create`.
+#[derive(Args, Debug, Default)]
+struct ContainerFlags {
+    /// Keep the containers that exist, even if their definitions have changed
+    #[arg(long)]
+    no_recreate: bool,
+    /// Run this many replicas of a service (format: "SERVICE=NUMBER")
+    #[arg(long, value_name = "list")]
+    scale: Vec<Replicas>,
+    /// Ask no questions; this is the default
+    #[arg(short = 'y', long = "yes")]
+    _yes: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CreateArgs {
+    #[command(flatten)]
+    selection: SelectionFlags,
+    #[command(flatten)]
+    containers: ContainerFlags,
+    #[command(flatten)]
+    images: ImageFlags,
+    /// Remove the stack's services that are not in the files
+    #[arg(long)]
+    remove_orphans: bool,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ScaleArgs {
+    /// Do not release the dependencies of the services
+    #[arg(long)]
+    no_deps: bool,
+    /// The services, each with its number of replicas
+    #[arg(required = true, value_name = "SERVICE=REPLICAS")]
+    replicas: Vec<Replicas>,
+}
+
+#[derive(Clone, Debug)]
+struct Replicas {
+    key: String,
+    count: u64,
+}
+
+impl FromStr for Replicas {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const FORMAT: &str = "write SERVICE=NUMBER, such as web=3";
+        let (key, count) = text.split_once('=').ok_or(FORMAT)?;
+        Ok(Self { key: key.to_owned(), count: count.parse().map_err(|_| FORMAT)? })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Timeout {
+    /// Compose's meaning, in seconds.
+    Stop(u32),
+    Release(PositiveNanoseconds),
+}
+
+impl FromStr for Timeout {
+    type Err = <PositiveNanoseconds as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self::Stop).or_else(|_| text.parse().map(Self::Release))
+    }
+}
+
+/// What `up` does once the containers have started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Then {
+    Return,
+    Wait(Goal),
+    Attach,
+}
+
+pub(super) async fn up(
+    args: ComposeUpArgs,
+    options: &Options,
+    project: &ProjectFlags,
+    client: &Client,
+) -> Result<u8, Error> {
+    args.check()?;
+    let then = args.then(options);
+    let mut deploy = args.deploy;
+    let mut stop_seconds = None;
+    let mut health_seconds = args.wait_timeout;
+    match args.any_timeout {
+        Some(Timeout::Stop(seconds)) => stop_seconds = Some(seconds),
+        Some(Timeout::Release(limit)) => {
+            deploy.release.timeout = Some(limit);
+            let seconds = Duration::from_nanos(limit.0.unsigned_abs()).as_secs_f64().ceil();
+            health_seconds = health_seconds.or(Some(seconds as u32));
+        }
+        None => {}
+    }
+    deploy.release.wait.quiet |= args.quiet_build;
+    deploy.wait_timeout = args.wait_timeout;
+    deploy.intent.leaves_stopped = args.no_start;
+    deploy.prune |= project.removes_orphans(None)?;
+    let selection = prepare(&args.selection, &args.containers, args.no_deps, options, project, &mut deploy)?;
+    let mut forced = Names::new();
+    if args.selection.force_recreate || args.renew_anon_volumes {
+        forced.extend(selection.named.iter().cloned());
+    }
+    if args.always_recreate_deps {
+        forced.extend(selection.selected.difference(&selection.named).cloned());
+    }
+    if args.renew_anon_volumes {
+        deploy.intent.renewed = forced.clone();
+    }
+    if !forced.is_empty() {
+        deploy.intent.recreate = Recreate::Forced(forced);
+    }
+    let stack = &selection.stack.name;
+    match then {
+        Then::Return => release(client, deploy, &selection, stop_seconds).await?,
+        Then::Wait(goal) => {
+            release(client, deploy, &selection, stop_seconds).await?;
+            wait::within(health_seconds, stack, readiness::until_ready(client, stack, &selection.selected, goal))
+                .await?;
+        }
+        Then::Attach => {
+            let services = args.attach.services(&selection, !args.selection.services.is_empty(), project)?;
+            let session = Session::new(client, stack, services, &args.attach, options, stop_seconds).await?;
+            return session.run(release(client, deploy, &selection, stop_seconds)).await;
+        }
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+impl ComposeUpArgs {
+    fn check(&self) -> Result<(), Error> {
+        if self.watch || self.menu {
+            return Err(Error::usage(
+                "--watch and --menu are not supported, because `up` neither watches files nor reads keys",
+                "omit the flag, and run `shoal compose up` again after an edit",
+            ));
+        }
+        let recreates = self.selection.force_recreate || self.always_recreate_deps || self.renew_anon_volumes;
+        if self.containers.no_recreate && recreates {
+            return Err(recreate_conflict());
+        }
+        if (self.deploy.release.wait.detach || self.wait) && self.attach.needs_attachment() {
+            return Err(Error::usage(
+                "--detach and --wait cannot be combined with --abort-on-container-exit, --abort-on-container-failure, \
+                 --exit-code-from, --attach or --attach-dependencies",
+                "omit one of them",
+            ));
+        }
+        self.attach.check()
+    }
+
+    fn then(&self, options: &Options) -> Then {
+        let release = &self.deploy.release;
+        if self.no_start || release.dry_run || options.dry_run {
+            Then::Return
+        } else if self.wait {
+            Then::Wait(Goal::Healthy)
+        } else if release.wait.detach {
+            Then::Return
+        } else if is_terminal() || self.attach.is_requested() {
+            Then::Attach
+        } else {
+            // A script that runs `up` without --detach would otherwise never go on.
+            Then::Wait(Goal::HealthyOrCompleted)
+        }
+    }
+}
+
+fn recreate_conflict() -> Error {
+    Error::usage(
+        "--no-recreate cannot be combined with --force-recreate, --always-recreate-deps or --renew-anon-volumes",
+        "omit one of them",
+    )
+}
+
+pub(super) async fn create(
+    args: CreateArgs,
+    options: &Options,
+    project: &ProjectFlags,
+    client: &Client,
+) -> Result<u8, Error> {
+    if args.containers.no_recreate && args.selection.force_recreate {
+        return Err(recreate_conflict());
+    }
+    let mut deploy = DeployFlags { images: args.images, prune: args.remove_orphans, ..DeployFlags::default() };
+    deploy.intent.leaves_stopped = true;
+    let selection = prepare(&args.selection, &args.containers, false, options, project, &mut deploy)?;
+    release(client, deploy, &selection, None).await?;
+    Ok(EXIT_SUCCESS)
+}
+
+pub(super) async fn scale(
+    args: ScaleArgs,
+    options: &Options,
+    project: &ProjectFlags,
+    client: &Client,
+) -> Result<u8, Error> {
+    let named = SelectionFlags::of_services(args.replicas.iter().map(|replicas| replicas.key.clone()).collect());
+    let containers = ContainerFlags { scale: args.replicas, ..ContainerFlags::default() };
+    let mut deploy = DeployFlags::default();
+    let selection = prepare(&named, &containers, args.no_deps, options, project, &mut deploy)?;
+    release(client, deploy, &selection, None).await?;
+    Ok(EXIT_SUCCESS)
+}
+
+/// Loads the project, and enters the flags that all three commands have in the intent.
+fn prepare(
+    named: &SelectionFlags,
+    containers: &ContainerFlags,
+    skips_dependencies: bool,
+    options: &Options,
+    project: &ProjectFlags,
+    deploy: &mut DeployFlags,
+) -> Result<Selection, Error> {
+    deploy.intent.meaning = Meaning::Compose;
+    deploy.release.dry_run |= options.dry_run;
+    let mut selection = named.load(project, skips_dependencies, deploy)?;
+    selection.stack.has_compose_defaults = true;
+    if containers.no_recreate {
+        deploy.intent.recreate = Recreate::Never;
+    }
+    for Replicas { key, count } in &containers.scale {
+        select::resolve(&selection.stack.name, std::slice::from_ref(key), &selection.selected)?;
+        deploy.intent.scale.insert(service_name(&selection.stack.name, key), *count);
+    }
+    Ok(selection)
+}
+
+/// Returns once the containers have started. A failed first release stays.
+async fn release(
+    client: &Client,
+    mut deploy: DeployFlags,
+    selection: &Selection,
+    stop_seconds: Option<u32>,
+) -> Result<(), Error> {
+    let stack = &selection.stack;
+    deploy.release.wait.detach = false;
+    deploy.release.until_ready = true;
+    deploy.release.keeps_failed = managers_are_current(client).await?;
+    let Some(seconds) = stop_seconds.filter(|_| !deploy.release.dry_run) else {
+        return deploy.run(client, stack, true).await.map(drop);
+    };
+    let mut running = stack_services(client, &stack.name).await?;
+    running.retain(|it| {
+        selection.selected.contains(&it.spec.name) && it.service_status.is_some_and(|it| it.running_tasks > 0)
+    });
+    wait::check_timeout(Some(seconds), &running)?;
+    tokio::select! {
+        outcome = deploy.run(client, stack, true) => outcome.map(drop),
+        error = wait::kill_slow_tasks(client, &stack.name, Duration::from_secs(seconds.into())) => Err(error),
+    }
+}

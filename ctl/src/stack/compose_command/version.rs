@@ -1,0 +1,33 @@
+//! `shoal compose version`. Scripts compare it with versions of Compose, so Shoal's own is build metadata, as in the
+//! version that the daemon reports.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::output::console::print_line;
+
+/// The release of Compose whose behaviour the commands have.
+const COMPOSE_VERSION: &str = "5.5.1";
+
+#[derive(Args, Debug)]
+pub(super) struct VersionArgs {
+    /// Format output ("pretty", "json")
+    #[arg(short, long, value_name = "string", value_parser = ["pretty", "json"])]
+    format: Option<String>,
+    /// Print only the version number
+    #[arg(long)]
+    short: bool,
+}
+
+pub(super) fn version(args: &VersionArgs) -> Result<u8, Error> {
+    let version = format!("{COMPOSE_VERSION}+shoal.{}", env!("CARGO_PKG_VERSION"));
+    if args.short {
+        print_line(&version)?;
+    } else if args.format.as_deref() == Some("json") {
+        print_line(&json!({ "version": format!("v{version}") }).to_string())?;
+    } else {
+        print_line(&format!("Docker Compose version v{version}"))?;
+    }
+    Ok(EXIT_SUCCESS)
+}

@@ -1,0 +1,237 @@
+//! Presents a stack's tasks as Compose's containers: one for each slot, with the state that Compose would report.
+
+use shoal_api::types::{Node, NodeState, RestartCondition, Service, Task, TaskExplanation, TaskState};
+use shoal_collections::{IndirectSort, SortedMap};
+use shoal_syntax::label::{ONE_OFF_OF, SCHEDULE};
+
+use super::members::stack_filters;
+use super::select;
+use crate::error::{Error, daemon_text};
+use crate::output::order::natural;
+use crate::service::{is_stopped, slot_or_node};
+use crate::transport::Client;
+
+const SERVICE_LABEL: &str = "com.docker.compose.service";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Created,
+    Restarting,
+    Running,
+    Exited,
+    /// It ran when its node last reported. Nobody knows whether it still does.
+    Unreachable,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    Starting,
+    Healthy,
+    Unhealthy,
+}
+
+/// The current task of a slot.
+pub(super) struct Container<'a> {
+    /// `SERVICE.SLOT`, or `SERVICE.HOST` in a global service.
+    pub(super) name: String,
+    pub(super) service: &'a Service,
+    /// It has no ID if the service has never started.
+    pub(super) task: Task,
+    pub(super) state: State,
+    pub(super) hostname: String,
+}
+
+/// The tasks of a stack and the swarm's nodes, at one time.
+pub(super) struct Snapshot {
+    pub(super) tasks: Vec<Task>,
+    nodes: Vec<Node>,
+}
+
+impl Snapshot {
+    pub(super) async fn fetch(client: &Client, stack: &str) -> Result<Self, Error> {
+        let nodes = client.get("/nodes", "list the nodes").fetch().await?;
+        let tasks = client.get("/tasks", "list the tasks").filters(&stack_filters(stack)).fetch().await?;
+        Ok(Self { tasks, nodes })
+    }
+
+    pub(super) fn tasks_of<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+        self.tasks.iter().filter(|task| task.service_id == service.id)
+    }
+
+    /// Returns whether the task's node is down or disconnected.
+    pub(super) fn is_away(&self, task: &Task) -> bool {
+        self.node(task).is_some_and(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
+    }
+
+    fn node(&self, task: &Task) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id == task.node_id)
+    }
+
+    pub(super) fn hostname(&self, task: &Task) -> String {
+        self.node(task).map_or(&task.node_id, |node| &node.description.hostname).clone()
+    }
+
+    /// Returns the slot's number, or the host's name in a global service.
+    pub(super) fn index(&self, service: &Service, task: &Task) -> String {
+        let slot = slot_or_node(task, Some(&service.spec.mode));
+        if slot == task.node_id { self.hostname(task) } else { slot }
+    }
+
+    /// Returns the services' containers, in the order of their names.
+    pub(super) fn containers<'a>(&self, services: &'a [Service]) -> Vec<Container<'a>> {
+        let mut containers = Vec::new();
+        for service in services {
+            let mut slots: SortedMap<String, Vec<&Task>> = SortedMap::new();
+            // What remains of a slot that was scaled away is no container.
+            let is_removed = |task: &Task| task.desired_state == TaskState::Remove && !is_running(task);
+            for task in self.tasks_of(service).filter(|task| !is_removed(task)) {
+                slots.entry(slot_or_node(task, Some(&service.spec.mode))).or_default().push(task);
+            }
+            if slots.is_empty() && is_stopped(&service.spec) {
+                containers.extend(never_started(service));
+            }
+            containers.extend(slots.values().filter_map(|tasks| self.container(service, tasks)));
+        }
+        containers.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+        containers
+    }
+
+    fn container<'a>(&self, service: &'a Service, tasks: &[&Task]) -> Option<Container<'a>> {
+        let serves = |task: &Task| {
+            task.status.state == TaskState::Running && task.desired_state < TaskState::Shutdown && !self.is_away(task)
+        };
+        let mut task = tasks.iter().copied().max_by_key(|task| (serves(task), task.created_at))?;
+        let lost = tasks.iter().copied().find(|task| is_running(task) && self.is_away(task));
+        // A replacement that waits for the same node says less than the task that is there.
+        if task.status.state < TaskState::Assigned {
+            task = lost.unwrap_or(task);
+        }
+        let state = if is_running(task) && self.is_away(task) {
+            State::Unreachable
+        } else if is_running(task) {
+            State::Running
+        } else if has_ended(task) {
+            State::Exited
+        } else if tasks.iter().any(|other| other.status.state == TaskState::Failed) {
+            State::Restarting
+        } else {
+            State::Created
+        };
+        let name = format!("{}.{}", service.spec.name, self.index(service, task));
+        Some(Container { name, service, task: task.clone(), state, hostname: self.hostname(task) })
+    }
+}
+
+/// `create` leaves a service without tasks, where Compose has containers.
+fn never_started(service: &Service) -> impl Iterator<Item = Container<'_>> {
+    let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1);
+    (1..=replicas).map(move |slot| {
+        let spec = service.spec.task_template.clone();
+        let task = Task { slot, spec, created_at: service.created_at, ..Task::default() };
+        let name = format!("{}.{slot}", service.spec.name);
+        Container { name, service, task, state: State::Created, hostname: String::new() }
+    })
+}
+
+impl Container<'_> {
+    /// Returns the part of the name after the service's.
+    pub(super) fn index(&self) -> &str {
+        &self.name[self.service.spec.name.len() + 1..]
+    }
+
+    /// A task is starting until it is healthy. An image's own health check is not in the spec.
+    pub(super) fn health(&self) -> Option<Health> {
+        let status = &self.task.status;
+        let check = self.task.spec.container_spec.as_ref().and_then(|spec| spec.healthcheck.as_ref());
+        if self.state != State::Running {
+            None
+        } else if daemon_text::is_unhealthy(&status.err) {
+            Some(Health::Unhealthy)
+        } else if status.state == TaskState::Starting {
+            Some(Health::Starting)
+        } else if check.is_some_and(|check| check.test != ["NONE"]) {
+            Some(Health::Healthy)
+        } else {
+            None
+        }
+    }
+}
+
+impl State {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Restarting => "restarting",
+            Self::Running => "running",
+            Self::Exited => "exited",
+            Self::Unreachable => "unreachable",
+        }
+    }
+}
+
+/// Returns the name that a service, or the one whose one-off job it is, has in the files.
+pub(super) fn service_key<'a>(stack: &str, service: &'a Service) -> &'a str {
+    let spec = &service.spec;
+    let labelled = spec.task_template.container_spec.as_ref().and_then(|container| container.labels.get(SERVICE_LABEL));
+    labelled.map_or_else(|| select::key(stack, spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)), String::as_str)
+}
+
+pub(super) fn is_cron_job(service: &Service) -> bool {
+    service.spec.labels.contains_key(SCHEDULE)
+}
+
+/// Empty if the task has no container.
+pub(super) fn container_id(task: &Task) -> &str {
+    task.status.container_status.as_ref().map_or("", |status| &status.container_id)
+}
+
+pub(super) fn exit_code(task: &Task) -> i64 {
+    task.status.container_status.as_ref().map_or(0, |status| status.exit_code)
+}
+
+/// Returns the exit code to pass on for a task that has ended. One that could not start has none of its own.
+pub(super) fn exit_status(task: &Task) -> u8 {
+    let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
+    u8::try_from(exit_code(task)).unwrap_or(u8::MAX).max(has_failed.into())
+}
+
+pub(super) fn is_running(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Starting | TaskState::Running)
+}
+
+pub(super) fn has_ended(task: &Task) -> bool {
+    task.status.state > TaskState::Running
+}
+
+/// Returns whether the task has or had a process. A task is starting a moment before it has one.
+pub(super) fn has_started(task: &Task) -> bool {
+    let has_process = task.status.container_status.as_ref().is_some_and(|status| status.pid != 0);
+    match task.status.state {
+        TaskState::Running | TaskState::Complete => true,
+        TaskState::Starting => has_process,
+        TaskState::Failed => daemon_text::is_exit(&task.status.err),
+        TaskState::Shutdown => !container_id(task).is_empty(),
+        _ => false,
+    }
+}
+
+pub(super) fn restart_condition(service: &Service) -> RestartCondition {
+    service.spec.task_template.restart_policy.as_ref().map_or(RestartCondition::Any, |policy| policy.condition)
+}
+
+/// Returns whether the newest task of a slot has ended for good. The managers create a replacement a moment after the end.
+pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task) -> Result<bool, Error> {
+    let condition = restart_condition(service);
+    let is_job = service.job_status.is_some();
+    let has_completed = task.status.state == TaskState::Complete && (is_job || condition != RestartCondition::Any);
+    let has_exited_once = task.status.state != TaskState::Shutdown && condition == RestartCondition::None;
+    if is_stopped(&service.spec) || has_completed || has_exited_once {
+        return Ok(true);
+    }
+    // Only the managers count the attempts.
+    match client.get(format!("/shoal/tasks/{}/explain", task.id), "explain the task").fetch::<TaskExplanation>().await {
+        Ok(explanation) => Ok(explanation.is_final),
+        Err(Error::Api { status: 404, .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,60 @@
+//! `shoal compose down --rmi`: removes images from the manager, which builds and pulls them. The other nodes remove
+//! the images that no task needs by themselves.
+
+use shoal_collections::SortedSet;
+use shoal_compose::{IMAGE_LABEL, texts};
+use shoal_plan::Names;
+
+use super::Removal;
+use crate::error::Error;
+use crate::output::console::note;
+use crate::output::screen::Screen;
+use crate::stack::outline::Outline;
+use crate::stack::select;
+use crate::transport::Client;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Images {
+    Local,
+    All,
+}
+
+impl Images {
+    /// Returns the names of the images to remove, except those that a remaining service of the stack uses.
+    pub(super) fn of(self, outline: Option<&Outline>, named: &Names, removal: &Removal) -> SortedSet<String> {
+        let stack = &removal.down.stack;
+        let default_name = |service: &str| format!("{stack}-{}", select::key(stack, service)).to_lowercase();
+        let mut images = SortedSet::new();
+        let mut add = |service: &str, image: String| {
+            if self == Self::All || image == default_name(service) {
+                images.insert(image);
+            }
+        };
+        if let Some(outline) = outline {
+            for service in &outline.selected(named) {
+                add(service, texts(&outline.service(service)["image"]).pop().unwrap_or_else(|| default_name(service)));
+            }
+        } else {
+            for spec in removal.removed.iter().map(|service| &service.spec) {
+                spec.labels.get(IMAGE_LABEL).into_iter().for_each(|image| add(&spec.name, image.clone()));
+            }
+        }
+        for image in removal.remaining.iter().filter_map(|service| service.spec.labels.get(IMAGE_LABEL)) {
+            images.remove(image);
+        }
+        images
+    }
+}
+
+pub(super) async fn remove(client: &Client, images: &SortedSet<String>) -> Result<(), Error> {
+    let mut failures = Vec::new();
+    for image in images {
+        match client.delete(format!("/images/{image}"), "remove the image").done().await {
+            Ok(()) => Screen::new(false).print_line(&format!("Removed image {image}"))?,
+            Err(Error::Api { status: 404, .. }) => {}
+            Err(Error::Api { status: 409, message, .. }) => note(&format!("Keeping image {image}: {message}")),
+            Err(error) => failures.push(error),
+        }
+    }
+    Error::all(failures)
+}

@@ -1,0 +1,134 @@
+//! Deletes the volumes of removed services on all nodes, and says why others of the project stay.
+
+use shoal_api::types::{NodeVolume, NodeVolumes, Service, SwarmVolumes, VolumeRecord};
+use shoal_collections::SortedSet;
+use shoal_plan::down::{Deletes, Down, Fate, KeepReason};
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Error, Operation};
+use crate::follow::Follow;
+use crate::limits::{POLL_INTERVAL, VOLUME_RELEASE_WAIT};
+use crate::output::console::{note, print_line};
+use crate::output::screen::Screen;
+use crate::transport::Client;
+
+/// The volumes of all nodes, and the services that remain in any stack.
+struct Facts {
+    list: SwarmVolumes,
+    remaining: Vec<Service>,
+}
+
+impl Facts {
+    /// Fails unless every node has answered, because the next `up` would start on a copy that was left.
+    async fn fetch(client: &Client, removed: &[Service]) -> Result<Self, Error> {
+        let call = client.get("/shoal/volumes", "list the swarm's volumes").query("records", "1");
+        let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
+        if let Some(node) = list.nodes.iter().find(|node| !node.error.is_empty()) {
+            return Err(Error::Task {
+                message: format!(
+                    "no volume was deleted, because those of {} are unknown: {}",
+                    node.hostname, node.error
+                ),
+                hint: "run the command again when the node is back, or after `shoal node rm`".to_owned(),
+            });
+        }
+        let mut remaining: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+        remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
+        Ok(Self { list, remaining })
+    }
+}
+
+/// Prints what [`delete`] would do once the services are removed.
+pub(super) async fn print(client: &Client, down: &Down, removed: &[Service]) -> Result<(), Error> {
+    if down.deletes == Deletes::default() {
+        return Ok(());
+    }
+    let Facts { mut list, remaining } = Facts::fetch(client, removed).await?;
+    for record in list.nodes.iter_mut().flat_map(|node| &mut node.volumes).flat_map(|volume| &mut volume.records) {
+        record.in_use &= removed.iter().all(|service| service.spec.name != record.service);
+    }
+    for node in &list.nodes {
+        for volume in &node.volumes {
+            let copy = describe(node, volume);
+            match down.fate(volume, removed, &remaining) {
+                Fate::Unrelated => {}
+                Fate::Keep(reason) => print_line(&format!("Would keep {copy}, {}", explain(reason)))?,
+                Fate::Forget => print_line(&format!("Would forget {copy}, whose data is gone"))?,
+                Fate::Delete => print_line(&format!("Would remove {copy}"))?,
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn delete(client: &Client, down: &Down, removed: &[Service]) -> Result<(), Error> {
+    if down.deletes == Deletes::default() {
+        return Ok(());
+    }
+    let mut follow = Follow::new(Operation::Project, Screen::new(false))?;
+    let Facts { list, remaining } = follow.fetch(|| Facts::fetch(client, removed)).await?;
+    let deadline = Instant::now() + VOLUME_RELEASE_WAIT;
+    let mut failures = Vec::new();
+    let mut deleted = SortedSet::new();
+    for node in &list.nodes {
+        for volume in &node.volumes {
+            let copy = describe(node, volume);
+            match down.fate(volume, removed, &remaining) {
+                Fate::Unrelated => {}
+                Fate::Keep(reason) => note(&format!("Keeping {copy}, {}", explain(reason))),
+                Fate::Forget => {
+                    follow.screen.print_line(&format!("Forgetting {copy}, whose data is gone"))?;
+                    let call = client.delete(format!("/shoal/volume-records/{}", volume.name), "forget the volume");
+                    let forgotten = call.query("node", &node.node_id).done().await;
+                    failures.extend(forgotten.err().filter(|error| !matches!(error, Error::Api { status: 404, .. })));
+                }
+                Fate::Delete => {
+                    follow.screen.print_line(&format!("Removing {copy}"))?;
+                    let path = format!("/shoal/stacks/{}/volumes/{}", down.stack, volume.name);
+                    let outcome =
+                        follow.unless_interrupted(delete_copy(client, &path, &node.node_id, deadline)).await?;
+                    failures.extend(outcome.err());
+                    deleted.insert(volume.name.as_str());
+                }
+            }
+        }
+    }
+    Error::all(failures)?;
+    // The records go with each node's next report. Until then, `up` would not fill a project path again.
+    while !deleted.is_empty() && list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
+        let records: Vec<VolumeRecord> = client.get("/shoal/volume-records", "list the volume records").fetch().await?;
+        if records.iter().all(|record| !deleted.contains(record.name.as_str())) {
+            break;
+        }
+        follow.pause().await?;
+    }
+    Ok(())
+}
+
+fn describe(node: &NodeVolumes, volume: &NodeVolume) -> String {
+    format!("volume {} on {}", volume.name, node.hostname)
+}
+
+fn explain(reason: KeepReason) -> &'static str {
+    match reason {
+        KeepReason::External => "which is external",
+        KeepReason::NotInFiles => "which belongs to no service that the files select",
+        KeepReason::InUse => "which a remaining service uses",
+        KeepReason::ProjectPath => "which holds paths of the project; `down --project-files` deletes it",
+        KeepReason::EarlierAnonymous => {
+            "an anonymous volume of an earlier container; `shoal compose down --volumes --earlier-volumes` deletes it"
+        }
+    }
+}
+
+async fn delete_copy(client: &Client, path: &str, node: &str, deadline: Instant) -> Result<(), Error> {
+    loop {
+        match client.delete(path, "remove the volume").query("node", node).done().await.map_err(Error::or_unsupported) {
+            // A node removes a task's container some time after the task has ended.
+            Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL * 3).await,
+            // Several nodes may list one volume of a plugin.
+            Err(Error::Api { status: 404, .. }) => return Ok(()),
+            outcome => return outcome,
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! What a project's files say about its services and volumes, for the commands that release nothing.
+//!
+//! The files are merged but not converted, so these commands work without most variables, and without the other files
+//! that a release would read.
+
+use serde_json::Value;
+use shoal_compose::{service_name, texts};
+use shoal_plan::Names;
+use shoal_plan::down::{DeclaredVolume, Files};
+
+/// The keys of a service that decide whether a command is for it.
+pub(super) const SELECTING_KEYS: [&str; 8] =
+    ["profiles", "depends_on", "links", "network_mode", "ipc", "pid", "volumes_from", "attach"];
+
+pub(super) struct Outline {
+    pub(super) stack: String,
+    pub(super) document: Value,
+    /// The active profiles.
+    pub(super) profiles: Vec<String>,
+}
+
+/// A service that must start before another.
+pub(super) struct Need {
+    pub(super) name: String,
+    /// A restart of it restarts the service that needs it.
+    pub(super) passes_restart: bool,
+}
+
+impl Outline {
+    /// Returns each service's full name and definition.
+    fn entries(&self) -> impl Iterator<Item = (String, &Value)> {
+        let services = self.document["services"].as_object().into_iter().flatten();
+        services.map(|(key, service)| (service_name(&self.stack, key), service))
+    }
+
+    /// Returns a service's definition, or null.
+    pub(super) fn service(&self, name: &str) -> &Value {
+        self.entries().find(|(known, _)| known == name).map_or(&Value::Null, |(_, service)| service)
+    }
+
+    /// Returns the services of all profiles.
+    pub(super) fn names(&self) -> Names {
+        self.entries().map(|(name, _)| name).collect()
+    }
+
+    /// Returns the services of the active profiles.
+    pub(super) fn active(&self) -> Names {
+        let is_active = |service: &Value| {
+            let profiles = texts(&service["profiles"]);
+            profiles.is_empty() || self.profiles.iter().any(|active| active == "*" || profiles.contains(active))
+        };
+        self.entries().filter(|(_, service)| is_active(service)).map(|(name, _)| name).collect()
+    }
+
+    /// Returns whether `logs` and a foreground `up` show a service that they do not name.
+    pub(super) fn is_attached(&self, name: &str) -> bool {
+        !texts(&self.service(name)["attach"]).iter().any(|word| is_false(word))
+    }
+
+    /// Returns a service's dependencies, including those that Compose derives from other keys.
+    pub(super) fn needs(&self, name: &str) -> Vec<Need> {
+        let service = self.service(name);
+        let mut needs = Vec::new();
+        let mut add = |reference: &str, passes_restart| {
+            let key = reference.split(':').next().unwrap_or(reference);
+            needs.push(Need { name: service_name(&self.stack, key), passes_restart });
+        };
+        match &service["depends_on"] {
+            Value::Object(entries) => entries.iter().for_each(|(key, options)| add(key, is_true(&options["restart"]))),
+            list => texts(list).iter().for_each(|key| add(key, false)),
+        }
+        texts(&service["links"]).iter().for_each(|link| add(link, true));
+        for mode in ["network_mode", "ipc", "pid"].iter().flat_map(|key| texts(&service[key])) {
+            if let Some(key) = mode.strip_prefix("service:") {
+                add(key, true);
+            }
+        }
+        texts(&service["volumes_from"]).iter().for_each(|source| add(source, false));
+        needs.retain(|need| !self.service(&need.name).is_null());
+        needs
+    }
+
+    /// Returns what Compose calls the project for a command: the named services with their dependencies, or else those
+    /// of the active profiles.
+    pub(super) fn selected(&self, named: &Names) -> Names {
+        let mut names = self.active();
+        if named.is_empty() {
+            return names;
+        }
+        // Naming a service activates its profiles, but not those of a dependency that is not required.
+        let profiles: Vec<String> = named.iter().flat_map(|name| texts(&self.service(name)["profiles"])).collect();
+        let shares_profile = |service: &Value| texts(&service["profiles"]).iter().any(|it| profiles.contains(it));
+        names.extend(self.entries().filter(|(_, service)| shares_profile(service)).map(|(name, _)| name));
+        let mut selected = named.clone();
+        let mut open: Vec<String> = named.iter().cloned().collect();
+        while let Some(name) = open.pop() {
+            for need in self.needs(&name) {
+                if names.contains(&need.name) && selected.insert(need.name.clone()) {
+                    open.push(need.name);
+                }
+            }
+        }
+        selected
+    }
+
+    /// Returns the facts by which `down` decides.
+    pub(super) fn files(&self, named: &Names) -> Files {
+        let selected = self.selected(named);
+        let mounts = selected.iter().flat_map(|name| self.service(name)["volumes"].as_array()).flatten();
+        let mounted: Vec<&str> = mounts.filter_map(source).collect();
+        let mut volumes = Vec::new();
+        for (key, declaration) in self.document["volumes"].as_object().into_iter().flatten() {
+            let external = &declaration["external"];
+            let is_external = is_true(external);
+            let mut given = texts(&external["name"]).into_iter().chain(texts(&declaration["name"]));
+            let default = if is_external { key.clone() } else { format!("{}_{key}", self.stack) };
+            let name = given.find(|name| !name.is_empty()).unwrap_or(default);
+            volumes.push(DeclaredVolume { name, is_external, is_selected: mounted.contains(&key.as_str()) });
+        }
+        Files { services: self.names(), selected, volumes }
+    }
+}
+
+/// Returns the source of an entry of a service's `volumes`, in either syntax.
+fn source(mount: &Value) -> Option<&str> {
+    match mount {
+        Value::String(text) => Some(text.split_once(':')?.0),
+        other => other["source"].as_str(),
+    }
+}
+
+fn is_true(value: &Value) -> bool {
+    !texts(value).iter().all(|word| is_false(word))
+}
+
+fn is_false(word: &str) -> bool {
+    matches!(word.to_lowercase().as_str(), "false" | "no" | "n" | "off")
+}

@@ -1,0 +1,118 @@
+//! Stops or removes services, those that depend on others first.
+//!
+//! A stopped service has the label `shoal.stopped`, so that its state is in the swarm and the rest of its spec stays.
+//!
+//! A node kills a task when its grace period ends. For a shorter timeout, the client kills it earlier. For a longer one,
+//! the client sends the stop signal itself, and tells the managers only when one grace period of the timeout is left.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use serde_json::Value;
+use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
+use shoal_syntax::label::STOPPED;
+use tokio::time::{Instant, timeout};
+
+use super::containers::{Snapshot, container_id, has_started, is_running};
+use super::managers::managers_are_current;
+use super::order::stages;
+use super::remove::remove_services;
+use super::wait::{self, grace_period, send_signal};
+use crate::error::Error;
+use crate::limits::CONCURRENT_CONTAINERS_MAX;
+use crate::output::screen::Screen;
+use crate::service::{UpdateOptions, fetch, is_stopped, send};
+use crate::transport::Client;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Stop,
+    Remove,
+}
+
+/// Returns once the containers have stopped. `seconds` replaces each service's grace period.
+pub(super) async fn end_services(
+    client: &Client,
+    stack: &str,
+    services: Vec<Service>,
+    ending: Ending,
+    seconds: Option<u32>,
+) -> Result<(), Error> {
+    if ending == Ending::Stop && !managers_are_current(client).await? {
+        return Err(Error::Unsupported { action: "stop the services" });
+    }
+    let limit = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    for stage in stages(stack, services).iter().rev() {
+        let deadline = limit.map(|limit| Instant::now() + limit);
+        let endings = stage.iter().map(|service| end_service(client, stack, service, ending, limit));
+        let outcomes: Vec<_> = stream::iter(endings).buffered(CONCURRENT_CONTAINERS_MAX).collect().await;
+        Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
+        let is_in_stage = |task: &Task| stage.iter().any(|service| service.id == task.service_id);
+        wait::until_stopped(client, stack, &is_in_stage, deadline, Screen::Quiet).await?;
+    }
+    Ok(())
+}
+
+async fn end_service(
+    client: &Client,
+    stack: &str,
+    service: &Service,
+    ending: Ending,
+    limit: Option<Duration>,
+) -> Result<(), Error> {
+    if ending == Ending::Stop && is_stopped(&service.spec) {
+        return Ok(());
+    }
+    let extra_time = limit.unwrap_or_default().saturating_sub(grace_period(&service.spec));
+    if ending == Ending::Stop || !extra_time.is_zero() {
+        Screen::on_stderr(false).print_line(&format!("Stopping service {}", service.spec.name))?;
+    }
+    if !extra_time.is_zero() {
+        let snapshot = Snapshot::fetch(client, stack).await?;
+        let is_up = |task: &&Task| {
+            is_running(task) && has_started(task) && task.desired_state < TaskState::Shutdown && !snapshot.is_away(task)
+        };
+        let stops = snapshot.tasks_of(service).filter(is_up).map(|task| stop_gently(client, task, extra_time));
+        try_join_all(stops).await?;
+    }
+    match ending {
+        Ending::Stop => mark_stopped(client, service).await,
+        Ending::Remove => {
+            let mut failures = Vec::new();
+            remove_services(client, [service].into_iter(), &mut failures).await?;
+            Error::all(failures)
+        }
+    }
+}
+
+async fn stop_gently(client: &Client, task: &Task, limit: Duration) -> Result<(), Error> {
+    let container = container_id(task);
+    // The image may name the signal.
+    let inspection: Value = client.get(format!("/containers/{container}/json"), "inspect the task").fetch().await?;
+    let signal = inspection["Config"]["StopSignal"].as_str().filter(|name| !name.is_empty()).unwrap_or("SIGTERM");
+    send_signal(client, container, signal).await?;
+    exits_within(client, container, limit).await.map(drop)
+}
+
+/// Asks the container's node, which knows of the exit before the managers can restart it.
+pub(super) async fn exits_within(client: &Client, container: &str, limit: Duration) -> Result<bool, Error> {
+    let exit = client.post(format!("/shoal/containers/{container}/wait"), "wait for the task").done();
+    match timeout(limit, exit).await {
+        Ok(Ok(()) | Err(Error::Api { status: 404, .. })) => Ok(true),
+        Ok(Err(error)) => Err(error),
+        Err(_elapsed) => Ok(false),
+    }
+}
+
+pub(super) async fn mark_stopped(client: &Client, service: &Service) -> Result<(), Error> {
+    change(client, service, &|spec| drop(spec.labels.insert(STOPPED.to_owned(), "true".to_owned()))).await
+}
+
+/// Edits the service's current spec.
+pub(super) async fn change(client: &Client, service: &Service, edit: &dyn Fn(&mut ServiceSpec)) -> Result<(), Error> {
+    let current = fetch(client, &service.id).await?;
+    let mut spec = current.spec.clone();
+    edit(&mut spec);
+    send(client, &current, &spec, UpdateOptions::default()).await
+}
