@@ -79,8 +79,8 @@ fn the_files_of_a_test_leave_the_other_services_alone() {
     project.shoal("compose exec db sh -c 'echo row >/data/rows'").ok();
 
     let attached = test("up --exit-code-from check");
-    assert_eq!(attached.code, 3, "{}", attached.stderr);
-    assert_has(&attached.stdout, &["check-1  | checked", "slow-1   | ready", "check-1 exited with code 3"]);
+    assert_eq!(attached.code, 3, "{}", attached.err);
+    assert_has(&attached.out, &["check-1  | checked", "slow-1   | ready", "check-1 exited with code 3"]);
 
     test("start slow").ok();
     assert_eq!(test("port slow 80").ok(), "0.0.0.0:8080");
