@@ -65,6 +65,15 @@ async fn forwarded_responses_equal_local_ones_at_each_version() {
 }
 
 #[tokio::test]
+async fn the_edits_of_a_volume_go_to_its_node_between_two_checks() {
+    let (manager, other) = start().await;
+    let line = "PUT /shoal/stacks/shop/volumes/data/files?node=remote";
+    assert_eq!(wire::send(&manager.socket, line, &[], b"edits").await.status, "204 No Content");
+    assert_eq!(other.take_calls(), [r#"edit_files("shop", "data", "edits")"#]);
+    assert_eq!(manager.fake.take_calls(), [r#"check_editable("data", "remote")"#; 2]);
+}
+
+#[tokio::test]
 async fn an_upload_is_streamed_and_is_drained_after_an_error() {
     let (manager, other) = start().await;
     let archive = vec![0; 5 << 20];
