@@ -3,7 +3,7 @@
 use std::ffi::CString;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Component, Path};
 
 use rustix::fs::{OFlags, fstat, symlinkat};
 use rustix::io::Errno;
@@ -83,7 +83,7 @@ fn mount_filesystem(
     let (path, kind) = (&planned.target, filesystem.kind.as_str());
     let detail = || format!("{kind} on {} with options {:?}", path.display(), filesystem.data);
     let (target, data) = open_target(root, path, filesystem).at(Stage::Mount, detail)?;
-    check_target(path, &target)?;
+    let target = checked_target(root, path, target)?;
     let flags = MountFlags::from_bits_retain(filesystem.flags as u32);
     // The host's /proc is trusted, and leads to the target without a second lookup.
     match rustix::mount::mount(&filesystem.source, shoal_fs::descriptor_path(&target), kind, flags, data.as_c_str()) {
@@ -152,19 +152,26 @@ fn bind(root: &Root, path: &Path, source: OwnedFd) -> Result<OwnedFd, StartFailu
         // If the target is a symlink into /proc, as `/etc/mtab` is, the mount covers the link itself.
         target = root.open(path, OFlags::PATH | OFlags::NOFOLLOW).at(Stage::Mount, detail)?;
     }
-    check_target(path, &target)?;
+    let target = checked_target(root, path, target)?;
     attach(&source, &target).at(Stage::Mount, detail)?;
     Ok(source)
 }
 
 /// Rejects a target that a symlink redirects into /proc. The plan checks only the literal path.
-fn check_target(path: &Path, target: &OwnedFd) -> Result<(), StartFailure> {
-    let inside_proc = is_proc(target).at(Stage::Mount, || path.display().to_string())?;
-    if inside_proc && !path.starts_with("/proc") {
-        return Err(stage_failure(
+///
+/// Another procfs may be covered, such as the host's below a bind mount of `/`. A path that has neither symlinks nor
+/// `..` and does not begin with /proc cannot end in the container's own.
+fn checked_target(root: &Root, path: &Path, target: OwnedFd) -> Result<OwnedFd, StartFailure> {
+    let inside_proc = is_proc(&target).at(Stage::Mount, || path.display().to_string())?;
+    if !inside_proc || path.starts_with("/proc") {
+        return Ok(target);
+    }
+    let is_literal = path.has_root() && !path.components().any(|part| part == Component::ParentDir);
+    match root.open_no_symlinks(path, OFlags::PATH) {
+        Ok(target) if is_literal => Ok(target),
+        Ok(_) | Err(_) => Err(stage_failure(
             Stage::Mount,
             format!("{} resolves into /proc, where mounts are not allowed", path.display()),
-        ));
+        )),
     }
-    Ok(())
 }
