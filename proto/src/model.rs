@@ -13,6 +13,7 @@ mod canary;
 mod certificate;
 mod cidr;
 mod cluster;
+mod compose;
 mod container;
 mod container_id;
 mod control_api;
@@ -72,6 +73,7 @@ pub use cluster::{
     CaConfig, Cluster, ClusterSpec, ExternalCa, JoinTokens, NextRootCa, RaftConfig, RootCa, RootChange, Rotation,
     Sensitive,
 };
+pub use compose::{COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL};
 pub use container::{
     BindOptions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountConsistency, MountKind, MountPropagation,
     Privileges, PullCredentials, TmpfsOptions, Ulimit, VolumeOptions,

@@ -189,7 +189,8 @@ impl Dirty {
             // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
             let error_changed = before.status.error != after.status.error;
             // Under Compose, it goes on once the container has started.
-            let has_started = before.status.pid.is_none() && after.status.pid.is_some();
+            let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
+            let has_started = progress(before) < progress(after);
             if (error_changed || has_started)
                 && tables.service(task.service).is_some_and(|service| service.is_updating())
             {

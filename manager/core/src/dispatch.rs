@@ -361,8 +361,10 @@ impl Dispatcher {
         if was_starting != starts {
             self.discovery.stale.names.extend(was.iter().chain(&is).map(|(network, ..)| (*network, service)));
         }
-        let backend_ports =
-            |task: &Task| is_backend(task).then(|| (task.status.ports.listening, task.status.ports.routed.clone()));
+        let backend_ports = |task: &Task| {
+            let status = &task.status;
+            is_backend(task).then(|| (status.runs_unready(), status.ports.listening, status.ports.routed.clone()))
+        };
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
         if was_backend != is_backend {
             let networks: SortedSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();

@@ -242,6 +242,15 @@ pub const RESTART_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
 /// How long a task without a health check must run to reset the restart backoff.
 pub const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
+/// [`RESTART_DELAY`] for a task with Compose's life cycle. It is that of Docker's restart policies.
+pub const COMPOSE_RESTART_DELAY: Duration = Duration::from_millis(100);
+
+/// [`RESTART_DELAY_MAX`] for a task with Compose's life cycle, as in Docker.
+pub const COMPOSE_RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// [`BACKOFF_RESET_AFTER`] for a task with Compose's life cycle, as in Docker.
+pub const COMPOSE_BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
+
 /// The number of irreplaceable tasks named in a drained node's status. The rest are counted.
 pub const DRAIN_BLOCKED_NAMES: usize = 3;
 

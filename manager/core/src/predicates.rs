@@ -83,7 +83,9 @@ fn gets_grace(tables: &Tables, task: &Task) -> bool {
     let works = task.status.effective_state() == TaskState::Running && is_connected;
     // These may be running too, and a replacement would repeat their work or write to the same data.
     let must_not_overlap = task.job_iteration.is_some() || may_share_data(&task.spec);
-    !task.is_leased() && (works || must_not_overlap)
+    // A replacement on another node would not have its files.
+    let has_files = task.compose_container().is_some() && task.status.runs_unready();
+    !task.is_leased() && (works || must_not_overlap || has_files)
 }
 
 /// Returns whether tasks must leave the node because it is down, removed or drained.

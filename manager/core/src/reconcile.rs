@@ -7,6 +7,7 @@
 pub mod allocator;
 pub mod ca_rotation;
 pub mod clock_skew;
+pub(crate) mod compose;
 pub mod constraint_enforcer;
 pub mod cron;
 pub(crate) mod early_exits;

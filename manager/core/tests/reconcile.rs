@@ -32,6 +32,11 @@ fn update() {
 }
 
 #[test]
+fn compose() {
+    run_script("compose.txt");
+}
+
+#[test]
 fn grace_period() {
     run_script("grace_period.txt");
 }

@@ -19,7 +19,12 @@ pub(super) fn reason(task: &Task) -> Option<&'static str> {
         TaskReason::MaxReplicas => "max_replicas",
         TaskReason::ClusterVolume | TaskReason::LocalVolume => "volume",
         TaskReason::Home | TaskReason::NoHome => "home",
-        TaskReason::AtMostOne | TaskReason::Evicted | TaskReason::Moved | TaskReason::Unknown => "unknown",
+        TaskReason::NotReady
+        | TaskReason::Unhealthy
+        | TaskReason::AtMostOne
+        | TaskReason::Evicted
+        | TaskReason::Moved
+        | TaskReason::Unknown => "unknown",
     })
 }
 

@@ -86,6 +86,9 @@ pub struct TaskAssignment {
     /// The task is draining, and a proxy still has requests open to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_open_requests: bool,
+    /// The task continues the container that its slot had last, which was on this node, and so keeps its files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherits_files: bool,
 }
 
 impl TaskAssignment {
@@ -265,30 +268,44 @@ pub struct NetworkService {
     /// Tasks that are not running or not healthy yet. Their own names resolve, but they get no load-balanced traffic.
     #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
     pub starting: SortedMap<TaskId, NetworkTask>,
+    /// As in Compose, the names resolve to the addresses of `tasks`. They resolve to `vip` only while there are none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resolves_to_tasks: bool,
 }
 
-/// Omits `starting`, so that nodes of every format version compute the same [`EndpointDigest`].
+/// Omits the later fields, so that nodes of every format version compute the same [`EndpointDigest`].
 impl Hash for NetworkService {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { name, aliases, vip, tasks, starting: _ } = self;
+        let Self { name, aliases, vip, tasks, starting: _, resolves_to_tasks: _ } = self;
         (name, aliases, vip, tasks).hash(state);
     }
 }
 
 /// A running task's discovery record on one network.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkTask {
     /// `service.slot.id`.
     pub name: String,
-    /// The hostname set by the service spec.
+    /// The hostname, unless it is the short ID of the task's container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
+    /// From [`Task::compose_name`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compose_name: Option<String>,
     /// The task's address on this network.
     pub address: IpAddr,
     pub node: NodeId,
     /// The address families on which the task accepts connections.
     #[serde(default)]
     pub listening: Listening,
+}
+
+/// Omits `compose_name`, so that nodes of every format version compute the same [`EndpointDigest`].
+impl Hash for NetworkTask {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let Self { name, hostname, address, node, listening, compose_name: _ } = self;
+        (name, hostname, address, node, listening).hash(state);
+    }
 }
 
 /// The changes between two assignment sets, or a full set if `base` is zero.

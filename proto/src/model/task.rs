@@ -142,7 +142,7 @@ pub struct TaskStatus {
     /// Human-readable error. Empty if there was none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// The typed form of an error or message that the managers have set. Read it with [`Self::reason`].
+    /// The typed form of an error or message. Read it with [`Self::reason`].
     #[serde(default, rename = "reason", skip_serializing_if = "Option::is_none")]
     pub stored_reason: Option<TaskReason>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -10,6 +10,7 @@ pub mod dockerignore;
 pub mod duration;
 pub mod go_json;
 pub mod hex;
+pub mod hooks;
 pub mod host_access;
 pub mod human;
 pub mod json_keys;

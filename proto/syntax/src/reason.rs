@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Begins the status message of a node in maintenance once its host can go down. Like a reason's name, it never changes.
 pub const READY_TO_REBOOT: &str = "ready to reboot";
 
-/// Why the managers hold a task back, or have stopped it.
+/// Why the managers hold a task back or have stopped it, or why a task whose container runs is not ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskReason {
@@ -38,6 +38,10 @@ pub enum TaskReason {
     Evicted,
     /// It was stopped to move its volumes, which does not count as a restart.
     Moved,
+    /// Its container has Compose's life cycle and runs, but has yet to pass its health check or to open its ports.
+    NotReady,
+    /// Its container has Compose's life cycle and runs, although its health check has used up its retries.
+    Unhealthy,
     #[serde(other)]
     Unknown,
 }

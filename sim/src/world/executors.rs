@@ -280,6 +280,7 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
         Action::AwaitPorts { task, .. } => {
             Input::PortsAwaited { task: *task, closed: SortedSet::new(), listening: Listening::default() }
         }
+        Action::RunPostStart { task, .. } => Input::PostStartDone { task: *task, failure: None },
         Action::StopContainer { task, .. } => {
             if kernel.containers.get(task).is_some_and(|container| container.is_running()) {
                 let failure = temporary("the signal could not be sent".to_owned());

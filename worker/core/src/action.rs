@@ -19,6 +19,8 @@ use shoal_proto::model::{
     SensitiveBytes, ServiceSet, Task, TaskId, TaskReport, TaskStatus, Timestamp, Verification,
 };
 
+use crate::HookRun;
+
 /// Identifies a pull, to match its result to its action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId(pub u64);
@@ -109,6 +111,12 @@ pub enum Action {
         task: TaskId,
         container: String,
     },
+    /// Run the commands of `shoal.post-start`. Result: `PostStartDone`.
+    RunPostStart {
+        task: TaskId,
+        container: String,
+        run: HookRun,
+    },
     /// Wait until each of these TCP ports has a listener in a task's network namespace. Result: `PortsAwaited`.
     AwaitPorts {
         task: TaskId,
@@ -125,6 +133,9 @@ pub enum Action {
         signal: Option<String>,
         /// The time between the signal and the kill.
         grace: Duration,
+        /// Run before the signal, which is sent whether or not they succeed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pre_stop: Option<HookRun>,
     },
     /// Remove a task's interfaces and namespace. Result: `EndpointRemoved` or `OperationFailed`.
     RemoveEndpoint {
@@ -387,12 +398,11 @@ impl Action {
             Self::ReportMoves(reports) => write!(out, "report moves: {reports:?}"),
             Self::StartContainer { task, .. } => write!(out, "start {task}"),
             Self::AwaitPorts { task, ports, .. } => write!(out, "await ports of {task}: {ports:?}"),
-            Self::StopContainer { task, signal, grace, .. } => {
-                write!(
-                    out,
-                    "stop {task} with {} within {grace:?}",
-                    signal.as_deref().unwrap_or("the image's stop signal")
-                )
+            Self::RunPostStart { task, run, .. } => write!(out, "run {} commands in {task}", run.hooks.len()),
+            Self::StopContainer { task, signal, grace, pre_stop, .. } => {
+                let signal = signal.as_deref().unwrap_or("the image's stop signal");
+                write!(out, "stop {task} with {signal} within {grace:?}")?;
+                pre_stop.iter().try_for_each(|run| write!(out, " after {} commands", run.hooks.len()))
             }
             Self::RemoveEndpoint { task } => write!(out, "remove endpoint of {task}"),
             Self::RemoveContainer { task, last, .. } => {
@@ -421,6 +431,9 @@ impl fmt::Display for ReportText<'_> {
         write!(out, "[{task} {:?}", status.state)?;
         if status.draining {
             write!(out, " draining")?;
+        }
+        if let Some(reason) = status.stored_reason {
+            write!(out, " {reason:?}")?;
         }
         if let Some(exit) = status.exit {
             write!(out, " exit {}", exit.code)?;

@@ -1,12 +1,13 @@
 //! The worker core: owns the assignments and the state machines, routes each input, and collects the resulting actions.
 //!
 //! [`lease`] maintains the lease, [`pulls`] passes pull results to tasks, [`services`] computes the backends for new
-//! connections, [`namespaces`] ties tasks to those whose namespaces they join, [`shutdown`] handles a host shutdown, and
-//! [`steps`] applies each task's next step.
+//! connections, [`namespaces`] ties tasks to those whose namespaces they join, [`handover`] makes a task wait for the
+//! one whose container it continues, [`shutdown`] handles a host shutdown, and [`steps`] applies each task's next step.
 //!
 //! Invariant: in the result of `handle`, persist actions come before reports.
 
 mod data_jobs;
+mod handover;
 mod lease;
 mod moves;
 mod namespaces;
@@ -35,7 +36,7 @@ use crate::outbox::Outbox;
 use crate::outputs::Outputs;
 use crate::peer_health::PeerHealth;
 use crate::secrets::SecretStore;
-use crate::task::{ContainerPhase, TaskMachine, UNHEALTHY};
+use crate::task::{ContainerPhase, TaskMachine};
 use crate::verifier::Verifier;
 use crate::{Action, AdoptedContainer, CoreConfig, FailureKind, Input, Operation, PersistedState};
 
@@ -63,6 +64,8 @@ pub struct WorkerCore {
     tasks: SortedMap<TaskId, TaskMachine>,
     /// The tasks that join namespaces of other tasks.
     joiners: SortedSet<TaskId>,
+    /// The tasks that wait for an earlier task of their slot, and so are stepped whenever any task has changed.
+    successors: SortedSet<TaskId>,
     images: Images,
     datapath: DataPath,
     floating: Floating,
@@ -95,6 +98,7 @@ impl WorkerCore {
             is_shutting_down: false,
             tasks: SortedMap::new(),
             joiners: SortedSet::new(),
+            successors: SortedSet::new(),
             images: Images::default(),
             datapath: DataPath::default(),
             floating: Floating::default(),
@@ -251,7 +255,7 @@ impl WorkerCore {
         let Some(id) = input.task() else { return };
         let Some(machine) = self.tasks.get_mut(&id) else { return };
         out.touched.insert(id);
-        let served = machine.serves();
+        let traffic = machine.traffic();
         let reported = machine.reported_details();
         match input {
             Input::EndpointReady { endpoint, .. } if machine.finish(Operation::CreateEndpoint) => {
@@ -278,18 +282,12 @@ impl WorkerCore {
                 machine.failed(operation, &failure, out.now, &self.config.limits);
             }
             Input::PortsAwaited { closed, listening, .. } => machine.set_listeners(closed, listening),
-            Input::Healthy { .. } => {
-                if let ContainerPhase::Running { healthy } = &mut machine.container {
-                    *healthy = true;
-                    machine.status.was_healthy = true;
-                }
-            }
-            Input::Unhealthy { reason, .. } if machine.is_wanted() && machine.is_running() && !machine.interrupted => {
-                machine.fail_reason = Some(format!("{UNHEALTHY}: {reason}"));
-            }
+            Input::PostStartDone { failure, .. } => machine.post_start_ended(failure),
+            Input::Healthy { .. } => machine.became_healthy(),
+            Input::Unhealthy { reason, .. } => machine.became_unhealthy(reason),
             _ => {}
         }
-        out.services_changed |= served != machine.serves();
+        out.services_changed |= traffic != machine.traffic();
         if reported != machine.reported_details() && !machine.withdrawn {
             self.outbox.changed(id);
         }
@@ -431,7 +429,7 @@ impl WorkerCore {
         if let Some((sequence, tasks)) = self.outbox.take(out.now) {
             let statuses = tasks.iter().filter_map(|task| self.tasks.get(task));
             let reports =
-                statuses.map(|machine| TaskReport { task: machine.id, status: machine.status.clone() }).collect();
+                statuses.map(|machine| TaskReport { task: machine.id, status: machine.reported_status() }).collect();
             out.actions.push(Action::Report { sequence, reports });
         }
     }

@@ -155,6 +155,12 @@ pub enum Input {
         operation: Operation,
         failure: Failure,
     },
+    /// `RunPostStart` is done.
+    PostStartDone {
+        task: TaskId,
+        /// Describes the command that failed or ran out of time.
+        failure: Option<String>,
+    },
     /// `AwaitPorts` is done.
     PortsAwaited {
         task: TaskId,
@@ -207,6 +213,7 @@ impl Input {
             | Self::StopDone { task }
             | Self::ContainerRemoved { task }
             | Self::OperationFailed { task, .. }
+            | Self::PostStartDone { task, .. }
             | Self::PortsAwaited { task, .. }
             | Self::Healthy { task }
             | Self::Unhealthy { task, .. } => Some(*task),

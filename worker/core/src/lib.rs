@@ -15,6 +15,7 @@
 //! - `secrets` holds secrets and configs and expands the templates in specs.
 //! - `lease` limits how long at-most-one tasks run without contact with the leader.
 //! - `moves` takes this node through its part in moving a container or a task's volumes.
+//! - `compose` reports the health of tasks with Compose's life cycle, and `hooks` chooses the commands around a run.
 //! - `verifier` compares the kernel state with the assignments when the leader requests it.
 //! - `outbox` numbers the reports.
 //! - `persistence` decides which actions must wait for a disk write.
@@ -27,11 +28,13 @@
 
 mod action;
 mod attachments;
+mod compose;
 mod config;
 mod core;
 mod data_jobs;
 mod datapath;
 mod floating;
+mod hooks;
 mod image_holdings;
 mod image_search;
 mod images;
@@ -54,6 +57,7 @@ pub use self::core::WorkerCore;
 pub use action::{Action, ContainerFile, EndpointPlan, JoinedTasks, NetworkNamespace, PullId};
 pub use config::{CoreConfig, CoreLimits};
 pub use data_jobs::DataJobInput;
+pub use hooks::HookRun;
 pub use input::{AdoptedContainer, AdoptedState, ContainerExit, EndpointInfo, Failure, FailureKind, Input, Operation};
 pub use moves::{MoveInput, MoveRecord, MoveStage, MoveStep};
 pub use persisted_state::PersistedState;

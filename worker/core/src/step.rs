@@ -11,6 +11,7 @@ use shoal_proto::model::{AssignmentSet, LocalNetwork, RestartCondition, Task, Ta
 use shoal_syntax::namespaces::Namespaces;
 
 use crate::datapath::DataPath;
+use crate::hooks::{POST_START_FAILED, PostStart};
 use crate::lease::Lease;
 use crate::ports::{decide_listeners, decide_ready};
 use crate::secrets::{Availability, SecretStore};
@@ -43,6 +44,8 @@ pub(crate) enum Step {
     WantImage,
     /// Stop waiting for its image.
     LeaveImage,
+    /// Run the commands of `shoal.post-start`.
+    RunPostStart,
     /// Wait, up to the timeout, until these ports have listeners.
     AwaitPorts(SortedSet<u16>, Duration),
     /// Begin draining the task before it is stopped.
@@ -135,6 +138,8 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         ContainerPhase::Running { .. } if state < TaskState::Starting => {
             return Step::Advance(TaskState::Starting, "starting".into());
         }
+        ContainerPhase::Running { .. } if machine.post_start == PostStart::Due => return Step::RunPostStart,
+        ContainerPhase::Running { .. } if machine.post_start == PostStart::InProgress => return Step::Wait,
         ContainerPhase::Running { healthy: true } if state < TaskState::Running => {
             return decide_ready(machine, context);
         }
@@ -212,11 +217,10 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if machine.endpoint.is_some() {
         return Step::Perform(Operation::RemoveEndpoint);
     }
+    let blocks_successor = |task: &Task| task.has_cluster_volumes() || task.compose_container().is_some();
     match machine.container {
-        // A container that never started has no logs to keep, and it blocks its cluster volumes on other hosts.
-        ContainerPhase::Created
-            if context.is_shutting_down || machine.task().is_some_and(Task::has_cluster_volumes) =>
-        {
+        // A container that never started has no logs to keep, and it holds its cluster volumes and its slot's files.
+        ContainerPhase::Created if context.is_shutting_down || machine.task().is_some_and(blocks_successor) => {
             Step::Perform(Operation::RemoveContainer)
         }
         // Keep the container for its logs until the managers delete the task.
@@ -262,6 +266,10 @@ fn ending_after_stop(machine: &TaskMachine) -> Ending {
         }
         Some(error) if machine.status.state < TaskState::Starting => {
             Ending { state: TaskState::Rejected, message: "preparing", error: error.clone() }
+        }
+        // As in Compose, the container's start has failed, which a release tells from a later exit.
+        Some(error) if error.starts_with(POST_START_FAILED) => {
+            Ending { state: TaskState::Rejected, message: "starting", error: error.clone() }
         }
         Some(error) if error.starts_with(UNHEALTHY) => {
             let exit = match &machine.container {

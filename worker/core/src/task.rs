@@ -9,10 +9,11 @@ use std::time::Duration;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentSet, Listening, Mount, MountKind, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId,
-    TaskState, TaskStatus, Timestamp,
+    TaskReason, TaskState, TaskStatus, Timestamp,
 };
 use shoal_syntax::human::byte_size;
 
+use crate::hooks::PostStart;
 use crate::retry::Retry;
 use crate::secrets::SecretStore;
 use crate::{
@@ -38,6 +39,9 @@ pub(crate) struct TaskMachine {
     pub(crate) joined: JoinedTasks,
     /// It is stopped because one of those tasks has stopped, which is not its own failure.
     pub(crate) has_lost_owner: bool,
+    pub(crate) post_start: PostStart,
+    /// The output of the health check, while a task with Compose's life cycle is unhealthy.
+    pub(crate) failed_check: Option<String>,
     pub(crate) ports: PortsCheck,
     /// When the first check of its ports began.
     pub(crate) awaits_ports_since: Option<Timestamp>,
@@ -140,6 +144,8 @@ impl TaskMachine {
             container_id: None,
             joined: JoinedTasks::new(),
             has_lost_owner: false,
+            post_start: PostStart::Done,
+            failed_check: None,
             ports: PortsCheck::NotStarted,
             awaits_ports_since: None,
             fail_reason: None,
@@ -214,7 +220,7 @@ impl TaskMachine {
     /// Returns whether other hosts may have it as a backend.
     pub(crate) fn was_announced(&self) -> bool {
         let attached = self.task().is_some_and(|task| !task.attachments.is_empty());
-        attached && self.status.state == TaskState::Running
+        attached && (self.status.state == TaskState::Running || self.unready_reason().is_some())
     }
 
     /// Starts draining. `is_backend` says whether this host may still send it new connections. Returns whether the
@@ -225,6 +231,12 @@ impl TaskMachine {
         // The managers do not know yet that the task is stopping.
         self.status.draining |= self.interrupted || (self.fail_reason.is_some() && served);
         self.status.draining
+    }
+
+    pub(crate) fn mark_locally_drained(&mut self, now: Timestamp) {
+        if let Some(stop) = &mut self.stop {
+            stop.drained_at = Some(now);
+        }
     }
 
     /// Returns whether the task may run only while this host's lease is valid.
@@ -261,11 +273,6 @@ impl TaskMachine {
 
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.container, ContainerPhase::Running { .. })
-    }
-
-    /// Returns whether the task may receive new connections.
-    pub(crate) fn serves(&self) -> bool {
-        self.is_healthy() && self.status.state == TaskState::Running && self.is_wanted() && !self.interrupted
     }
 
     /// Returns whether the task should keep starting or running.
@@ -328,8 +335,9 @@ impl TaskMachine {
     }
 
     /// Returns the status fields whose changes are reported even if the state stays the same.
-    pub(crate) fn reported_details(&self) -> (String, Listening, SortedMap<u16, bool>) {
-        (self.status.error.clone(), self.status.ports.listening, self.status.ports.routed.clone())
+    pub(crate) fn reported_details(&self) -> (String, Option<TaskReason>, Listening, SortedMap<u16, bool>) {
+        let ports = &self.status.ports;
+        (self.status.error.clone(), self.unready_reason(), ports.listening, ports.routed.clone())
     }
 
     /// Records that the container was created.
@@ -344,6 +352,8 @@ impl TaskMachine {
         if self.container == ContainerPhase::Created {
             self.status.pid = Some(pid);
             self.container = ContainerPhase::Running { healthy: !awaits_health };
+            self.post_start = if self.post_start_hooks().is_some() { PostStart::Due } else { PostStart::Done };
+            self.failed_check = None;
             self.awaits_ports_since = None;
             // A health check is a better readiness signal than a listening socket.
             self.ports = if awaits_health { PortsCheck::Skipped } else { PortsCheck::NotStarted };
@@ -443,6 +453,7 @@ impl TaskMachine {
                 container: container?,
                 signal: spec.and_then(|spec| spec.stop_signal.clone()),
                 grace: self.stop_grace(limits),
+                pre_stop: self.pre_stop_hooks(limits),
             },
             Operation::RemoveContainer => Action::RemoveContainer { task, container: container?, last: self.withdrawn },
         })

@@ -19,7 +19,7 @@ use shoal_proto::model::{
     AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, LocalNetwork, ROUTE, Revision, RouteCheck,
     SecretOrConfigAssignment, SecretOrConfigId, TaskState, Timestamp,
 };
-use shoal_syntax::label::{DEPENDS_ON, NAMESPACES};
+use shoal_syntax::label::{COMPOSE_CONTAINER, DEPENDS_ON, NAMESPACES, POST_START, PRE_STOP};
 use shoal_worker_core::{
     Action, AdoptedContainer, AdoptedState, CoreConfig, EndpointInfo, Failure, FailureKind, Input, Operation,
     PersistedState, PullId, WorkerCore,
@@ -141,7 +141,8 @@ impl Harness {
     /// Applies changes such as `t1=running`, `t1=running@n1`, `t1=running+p1`, `-t1`, `p1`, `unavailable=p1`, `-p1`,
     /// `n1`, `-n1`, `s=t1,other:t2`, `-s`, `port=80`, `route=t1:80`, `route=t1:80:limited`, `route=t1:80:ready`,
     /// `busy=t1` and `drained=t1`. `p1` is a secret and `s` is the service. `join=t2` and `join=t2:healthy` make a
-    /// task join that service's network and PID namespaces.
+    /// task join that service's network and PID namespaces. `compose=t1:a` puts a task in slot 1 with that value of
+    /// `shoal.compose.container`, and `hooks=t1` gives it a command after its start and one before its stop.
     fn assign(&mut self, changes: &[&str]) -> Vec<Action> {
         let before = if self.revision == Revision(0) { AssignmentSet::default() } else { self.set.clone() };
         for change in changes {
@@ -191,6 +192,18 @@ impl Harness {
             assigned.task.service_labels.insert(DEPENDS_ON.to_owned(), format!("web:{condition}"));
             let labels = &mut Arc::make_mut(&mut assigned.task.spec).container.labels;
             labels.insert(NAMESPACES.to_owned(), "network=service:web,pid=service:web".to_owned());
+        } else if let Some(text) = change.strip_prefix("compose=") {
+            let (name, value) = text.split_once(':').unwrap();
+            let task = &mut Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).task;
+            task.slot = 1;
+            task.meta.created_at = at(number(name).into());
+            Arc::make_mut(&mut task.spec).container.labels.insert(COMPOSE_CONTAINER.to_owned(), value.to_owned());
+        } else if let Some(name) = change.strip_prefix("hooks=") {
+            let task = &mut Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).task;
+            for key in [POST_START, PRE_STOP] {
+                let labels = &mut Arc::make_mut(&mut task.spec).container.labels;
+                labels.insert(key.to_owned(), r#"[{"command": ["true"]}]"#.to_owned());
+            }
         } else if let Some(name) = change.strip_prefix("busy=") {
             Arc::make_mut(set.tasks.get_mut(&task_id(number(name))).unwrap()).has_open_requests = true;
         } else if let Some(name) = change.strip_prefix("drained=") {
@@ -265,6 +278,10 @@ fn input(words: &[&str]) -> Input {
         ["ports", name, closed @ ..] => {
             let closed = closed.iter().map(|port| port.parse().unwrap()).collect();
             Input::PortsAwaited { task: id(name), closed, listening: Listening::default() }
+        }
+        ["post-start", name] => Input::PostStartDone { task: id(name), failure: None },
+        ["post-start", name, "fails", text @ ..] => {
+            Input::PostStartDone { task: id(name), failure: Some(text.join(" ")) }
         }
         ["healthy", name] => Input::Healthy { task: id(name) },
         ["unhealthy", name, reason @ ..] => Input::Unhealthy { task: id(name), reason: reason.join(" ") },

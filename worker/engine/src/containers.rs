@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use shoal_collections::{IndirectSort, SortedMap};
-use shoal_proto::model::ContainerKey;
+use shoal_proto::model::{ContainerKey, SHORT_ID};
+use shoal_syntax::label::COMPOSE_CONTAINER;
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
@@ -273,7 +274,9 @@ impl Containers {
         match (matches.next(), matches.next()) {
             (Some((_, entry)), None) => Ok(entry.view()),
             (Some(_), Some(_)) => Err(ContainerError::Ambiguous(text.to_owned())),
-            (None, _) => Err(ContainerError::NotFound(text.to_owned())),
+            (None, _) => {
+                find_by_hostname(entries.values(), text).ok_or_else(|| ContainerError::NotFound(text.to_owned()))
+            }
         }
     }
 
@@ -499,6 +502,20 @@ impl Drop for NameReservation<'_> {
             names.remove(self.name);
         }
     }
+}
+
+/// Programs inspect their own container by their host name. With Compose's life cycle, that only looks like a short ID.
+fn find_by_hostname<'a>(entries: impl Iterator<Item = &'a Entry>, text: &str) -> Option<ContainerView> {
+    if text.len() != SHORT_ID || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    let has_hostname = |view: &ContainerView| {
+        let record = &view.record;
+        record.hostname == text && record.owner == Owner::Client && record.config.labels.contains_key(COMPOSE_CONTAINER)
+    };
+    // A container that joins another's network has its host name too.
+    let owns_network = |view: &ContainerView| !view.record.network.mode.starts_with("container:");
+    entries.map(Entry::view).filter(has_hostname).filter(owns_network).max_by_key(|view| view.record.created_at)
 }
 
 #[cfg(test)]

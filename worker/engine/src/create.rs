@@ -23,6 +23,7 @@ use crate::health::HealthChecks;
 use crate::held::HeldSockets;
 use crate::image_subpath::check_image_subpath;
 use crate::keeper::delete_process;
+use crate::kept_layers::KeptLayers;
 use crate::logs::Shippers;
 use crate::memory_files::mount_files;
 use crate::networking::{Link, Networking, endpoints, write_etc_files};
@@ -60,6 +61,7 @@ pub(crate) struct Creator {
     sockets: Arc<HeldSockets>,
     planner: Arc<Planner>,
     files: Arc<Files>,
+    kept_layers: Arc<KeptLayers>,
     health: Arc<HealthChecks>,
     shippers: Arc<Shippers>,
 }
@@ -81,6 +83,7 @@ impl Creator {
             sockets: subsystems.sockets.clone(),
             planner: subsystems.planner.clone(),
             files: subsystems.files.clone(),
+            kept_layers: subsystems.kept_layers.clone(),
             health: subsystems.health.clone(),
             shippers: subsystems.shippers.clone(),
         }
@@ -114,6 +117,7 @@ impl Creator {
         self.mounts.mount_volumes(&id, &stored).await?;
         let _lock = self.containers.lock(&id).await;
         self.files.close_files(&id).await?;
+        self.kept_layers.attach(&stored).await?;
         let _permit = self.gate.permit().await;
         self.threads.run(self, move |this| this.create_owned(&id, &stored).map(|()| id)).await
     }

@@ -36,8 +36,9 @@ use crate::runtime_events::follow_keeper;
 use crate::stop::Stopper;
 use crate::subsystems::Subsystems;
 use crate::{
-    ContainerError, ContainerRecord, ContainerSpec, ContainerUsage, ContainerView, EngineParts, ExecStreams, Health,
-    LogQuery, LogRecord, Notification, Process, RunState, StatsSample, Supervisor, WaitFor, threads,
+    ContainerError, ContainerRecord, ContainerSpec, ContainerUsage, ContainerView, EngineParts, ExecRequest,
+    ExecStreams, Health, KeptLayers, LogQuery, LogRecord, Notification, Process, RunState, StatsSample, Supervisor,
+    WaitFor, threads,
 };
 
 /// The containers of this host. Clones are handles to the same engine.
@@ -91,6 +92,11 @@ impl Engine {
     #[must_use]
     pub fn execs(&self) -> &Arc<Execs> {
         &self.subsystems.execs
+    }
+
+    #[must_use]
+    pub fn kept_layers(&self) -> &Arc<KeptLayers> {
+        &self.subsystems.kept_layers
     }
 
     #[must_use]
@@ -247,10 +253,10 @@ impl Engine {
     pub async fn run_command(
         &self,
         id: &str,
-        args: Vec<String>,
+        command: ExecRequest,
         timeout: Duration,
     ) -> Result<(i32, String), ContainerError> {
-        run_command(&self.subsystems.execs, id, args, timeout, "command").await
+        run_command(&self.subsystems.execs, id, command, timeout, "command").await
     }
 
     /// Renames a container. The new name resolves on its networks immediately.

@@ -199,8 +199,8 @@ impl Monitor {
     /// Runs the check once.
     async fn probe(&self, execs: &Arc<Execs>) -> HealthResult {
         let start = now();
-        let outcome =
-            run_command(execs, &self.record.id, self.check.args.clone(), self.check.timeout, "Health check").await;
+        let command = ExecRequest { args: self.check.args.clone(), ..ExecRequest::default() };
+        let outcome = run_command(execs, &self.record.id, command, self.check.timeout, "Health check").await;
         let (exit_code, output) = outcome.unwrap_or_else(|error| (-1, shoal_fs::chain(&error)));
         HealthResult { start, end: now(), exit_code, output }
     }
@@ -279,11 +279,11 @@ async fn read_prefix(stream: Option<impl AsyncRead + Unpin>, prefix: &mut Vec<u8
 pub(crate) async fn run_command(
     execs: &Arc<Execs>,
     container: &str,
-    args: Vec<String>,
+    command: ExecRequest,
     timeout: Duration,
     noun: &str,
 ) -> Result<(i32, String), ContainerError> {
-    let id = &execs.create(container, ExecRequest { args, stdout: true, stderr: true, ..ExecRequest::default() })?;
+    let id = &execs.create(container, ExecRequest { stdout: true, stderr: true, ..command })?;
     let Some(streams) = execs.start(id, false).await? else { return Ok((-1, String::new())) };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else { return Ok((-1, String::new())) };
     let mut output = Vec::new();

@@ -44,6 +44,7 @@ mod history;
 mod host_usage;
 mod image_subpath;
 mod keeper;
+mod kept_layers;
 mod lifecycle;
 mod limits;
 mod logs;
@@ -85,6 +86,7 @@ pub use freeze::Frozen;
 pub use health::{Health, HealthResult, HealthStatus};
 pub use held::{KEEPER_DIRECTORY, held_api_socket};
 pub use host_usage::{HostCpu, HostMemory, InterfaceCounters, TrafficCounters, host_interfaces};
+pub use kept_layers::{EarlierFiles, KeptLayer, KeptLayers};
 pub use lifecycle::WaitFor;
 pub use logs::{
     LogPattern, LogPatternError, LogQuery, LogRecord, OutputStream, log_size, read_log_backwards, read_log_file,

@@ -386,6 +386,8 @@ impl ContainerDir {
     /// Whether a directory that has no record was left by an interrupted creation or removal.
     pub(crate) fn is_leftover(&self) -> bool {
         self.file(REMOVED_FILE).exists()
+            // Removing the link leaves a kept layer alone.
+            || self.file("upper").is_symlink()
             || match fs::read_dir(self.file("upper")) {
                 Ok(mut written) => written.next().is_none() && !self.file(SPEC_FILE).exists(),
                 Err(error) => error.kind() == io::ErrorKind::NotFound,

@@ -16,8 +16,8 @@ use shoal_proto::model::{
     Ulimit,
 };
 
-use crate::ContainerError;
 use crate::limits::PORTS_MAX;
+use crate::{ContainerError, KeptLayer};
 
 /// Describes a container. A field that is empty or `None` falls back to the image, and then to the daemon's default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -187,6 +187,9 @@ pub struct ContainerSpec {
     /// The keeper kills the container when [the lease](crate::Engine::hold_lease) expires. Requires an owner.
     #[serde(skip)]
     pub leased: bool,
+    /// A writable layer that outlives the container. Requires an owner.
+    #[serde(skip)]
+    pub kept_layer: Option<KeptLayer>,
 }
 
 /// When the engine restarts a container that has exited.

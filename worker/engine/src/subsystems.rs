@@ -12,6 +12,7 @@ use crate::exec::Execs;
 use crate::files::Files;
 use crate::health::HealthChecks;
 use crate::held::HeldSockets;
+use crate::kept_layers::KeptLayers;
 use crate::logs::Shippers;
 use crate::networking::Networking;
 use crate::pause::Freezer;
@@ -32,6 +33,7 @@ pub(crate) struct Subsystems {
     pub(crate) planner: Arc<Planner>,
     pub(crate) health: Arc<HealthChecks>,
     pub(crate) files: Arc<Files>,
+    pub(crate) kept_layers: Arc<KeptLayers>,
     pub(crate) build_steps: Arc<BuildSteps>,
     pub(crate) keeper_events: Arc<KeeperEvents>,
 }
@@ -49,6 +51,7 @@ impl Subsystems {
         let planner = Arc::new(Planner::new(base));
         let health = Arc::new(HealthChecks::new(base, execs.clone()));
         let files = Arc::new(Files::new(base, mounts.clone(), freezer.clone()));
+        let kept_layers = Arc::new(KeptLayers::new(base, mounts.clone(), files.clone()));
         let build_steps = Arc::new(BuildSteps::new(base, networking.clone()));
         let keeper_events = Arc::new(KeeperEvents::new(base, execs.clone(), mounts.clone(), sockets.clone(), exits));
         Self {
@@ -62,6 +65,7 @@ impl Subsystems {
             planner,
             health,
             files,
+            kept_layers,
             build_steps,
             keeper_events,
         }

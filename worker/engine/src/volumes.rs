@@ -12,9 +12,9 @@ use std::sync::Arc;
 use rustix::fs::{major, minor};
 use shoal_collections::SortedMap;
 use shoal_image::ImageStore;
-use shoal_proto::model::{BindOptions, Mount, MountKind, VolumeOptions};
+use shoal_proto::model::{BindOptions, ContainerKey, Mount, MountKind, VolumeOptions};
 use shoal_runtime::spec::BlockDevice;
-use shoal_volume::{ANONYMOUS_LABEL, DriverOptions, MountSpec, VolumeError, VolumeRequest, Volumes};
+use shoal_volume::{ANONYMOUS_LABEL, DriverOptions, FirstData, MountSpec, VolumeError, VolumeRequest, Volumes};
 
 use crate::base::Base;
 use crate::containers::Containers;
@@ -259,6 +259,28 @@ impl Mounts {
                     tracing::warn!("keeping an anonymous volume: {error}");
                 }
                 removed => removed?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a container that is about to be created the plain anonymous volumes that `previous` had at the same targets.
+    pub(crate) fn take_over_anonymous_volumes(
+        &self,
+        previous: ContainerKey,
+        stored: &StoredSpec,
+    ) -> Result<(), ContainerError> {
+        for mount in self.mounts_of(stored)? {
+            if !matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty()) {
+                continue;
+            }
+            let volume = match self.volumes.inspect(&anonymous_name(previous, &mount.target)) {
+                Err(VolumeError::NotFound(_)) => continue,
+                found => found?,
+            };
+            if volume.options.is_empty() {
+                let name = anonymous_name(stored.key, &mount.target);
+                self.volumes.create_with(&name, &volume.labels, FirstData::Volume(&volume.name))?;
             }
         }
         Ok(())

@@ -3,6 +3,8 @@
 //! Creates and removes `upper`, `work` and `merged` under `container/<id>`; the runtime mounts them. The `image`
 //! symlink next to them records the container's image, and `image-<hex>` each image that it mounts, so that this
 //! survives a daemon restart. Other files in a container's directory belong to other modules and are left alone.
+//!
+//! If another module has made `upper` a symlink, its target is the writable layer, and outlives the container.
 
 use std::{
     collections::HashMap,
@@ -118,6 +120,7 @@ impl ImageStore {
             return Err(ImageError::storage("create", directory, error));
         }
         let [upper, work, merged] = DIRECTORIES.map(|name| directory.join(name));
+        let upper = fs::read_link(&upper).unwrap_or(upper);
         Ok(Rootfs { lower, upper, work, merged })
     }
 

@@ -206,7 +206,9 @@ pub(super) fn run_commands(job: &Job) -> Result<(String, Option<Arc<CommandLock>
         // The command outlives a cancelled job, so it keeps its timeout and the lock.
         let running = shoal_spawn::spawn(async move {
             let _lock = lock;
-            engine.run_command(&id, args, SNAPSHOT_COMMAND_TIMEOUT).await
+            engine
+                .run_command(&id, shoal_engine::ExecRequest { args, ..Default::default() }, SNAPSHOT_COMMAND_TIMEOUT)
+                .await
         });
         let (code, output) = job.wait(running)???;
         if code != 0 {

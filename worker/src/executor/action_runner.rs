@@ -176,6 +176,9 @@ impl ActionRunner {
                 let PortReadiness { closed, listening } = self.await_ports(task, &ports, limit).await;
                 vec![Input::PortsAwaited { task, closed, listening }]
             }
+            Action::RunPostStart { task, container, run } => {
+                vec![Input::PostStartDone { task, failure: self.containers.run_hooks(&container, run).await.err() }]
+            }
             Action::Verify { number } => {
                 let outcome = self.endpoints.verify().await;
                 let traffic = self.endpoints.traffic(self.namespaces()).await;
@@ -210,7 +213,12 @@ impl ActionRunner {
                 });
                 (task, Operation::StartContainer, started)
             }
-            Action::StopContainer { task, container, signal, grace } => {
+            Action::StopContainer { task, container, signal, grace, pre_stop } => {
+                if let Some(run) = pre_stop
+                    && let Err(reason) = self.containers.run_hooks(&container, run).await
+                {
+                    tracing::warn!(%task, reason, "pre_stop failed; stopping the task anyway");
+                }
                 let stopped = self.containers.stop(&container, signal, grace).await;
                 (task, Operation::StopContainer, stopped.map(|()| Input::StopDone { task }))
             }

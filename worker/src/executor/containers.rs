@@ -7,15 +7,18 @@ use futures_util::stream::{BoxStream, StreamExt, unfold};
 use shoal_async_trait::async_trait;
 use shoal_engine::events::LocalEventKind;
 use shoal_engine::{
-    ContainerError, ContainerRecord, Engine, ExitInfo, HealthStatus, LogQuery, Notification, Owner, RunState,
+    ContainerError, ContainerRecord, EarlierFiles, Engine, ExitInfo, HealthStatus, KeptLayer, LogQuery, Notification,
+    Owner, RunState,
 };
-use shoal_proto::model::{AssignmentSet, Confinement, LogTarget, STACK_LABEL, TaskExit, TaskId, container_id};
+use shoal_proto::model::{AssignmentSet, Confinement, LogTarget, STACK_LABEL, Task, TaskExit, TaskId, container_id};
 use shoal_spawn::spawn_blocking;
-use shoal_worker_core::{AdoptedState, ContainerExit, Failure, Input};
+use shoal_syntax::label::COMPOSE_CONTAINER;
+use shoal_worker_core::{AdoptedState, ContainerExit, Failure, HookRun, Input};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
 
 use super::failure::{fatal, temporary};
+use super::hooks::run_hooks;
 use super::local_volumes;
 use super::mount_content::MountContent;
 use super::namespaces::joined_tasks;
@@ -46,6 +49,18 @@ impl TaskContainers {
         let assignments = Arc::clone(assignments);
         let checked = spawn_blocking(move || local_volumes::check(&volumes, &names, &assignments));
         checked.await.map_err(|error| temporary(&error))?
+    }
+
+    /// A kept layer is needed while a task that may continue its container is assigned, even one that has ended.
+    async fn remove_unused_layers(&self) -> Result<(), Failure> {
+        let assignments = self.assignments.clone();
+        // The engine asks only about layers without a container, and must get the latest answer for each.
+        let is_needed = move |name: &str| {
+            let assignments = Arc::clone(&assignments.borrow());
+            let mut tasks = assignments.tasks.values();
+            tasks.any(|assigned| assigned.task.compose_container_id().as_deref() == Some(name))
+        };
+        self.engine.kept_layers().remove_unused(is_needed).await.map_err(failure)
     }
 }
 
@@ -91,7 +106,9 @@ impl Containers for TaskContainers {
         let recorded = local_volumes::recorded_names(&request.task, &assignments);
         self.check_volumes(&recorded, &assignments).await?;
         let confinement = Confinement::from_labels(&request.task.service_labels);
+        let kept_layer = kept_layer(&request.task, &assignments);
         let mut spec = container_spec(request).map_err(|error| fatal(&error))?;
+        spec.kept_layer = kept_layer;
         mount_socket(&mut spec, &self.exec_root);
         if let Some(confinement) = &confinement {
             confine(&mut spec, &self.volumes, confinement, [&self.data_root, &self.exec_root])
@@ -120,6 +137,10 @@ impl Containers for TaskContainers {
         }
     }
 
+    async fn run_hooks(&self, container: &str, run: HookRun) -> Result<(), String> {
+        run_hooks(&self.engine, container, run).await
+    }
+
     async fn stop(&self, container: &str, signal: Option<String>, grace: Duration) -> Result<(), Failure> {
         match self.engine.stop(container, signal, Some(grace)).await {
             Ok(()) | Err(ContainerError::Unchanged(_) | ContainerError::NotFound(_)) => Ok(()),
@@ -132,17 +153,22 @@ impl Containers for TaskContainers {
     }
 
     async fn remove(&self, container: &str, last: bool) -> Result<(), Failure> {
+        let record = self.engine.inspect(container).ok().map(|view| view.record);
         if last
-            && let Ok(view) = self.engine.inspect(container)
-            && let Some(log) = view.record.log.path.clone()
+            && let Some(record) = &record
+            && let Some(log) = record.log.path.clone()
         {
-            self.archive.add(view.record.name.clone(), stack_of(&view.record), log).await;
+            self.archive.add(record.name.clone(), stack_of(record), log).await;
         }
         match self.engine.remove(container, true, last).await {
             // Only the user may delete an unreadable container.
-            Ok(()) | Err(ContainerError::NotFound(_) | ContainerError::Unreadable(_)) => Ok(()),
-            Err(error) => Err(failure(error)),
+            Ok(()) | Err(ContainerError::NotFound(_) | ContainerError::Unreadable(_)) => {}
+            Err(error) => return Err(failure(error)),
         }
+        if last && record.is_some_and(|record| record.config.labels.contains_key(COMPOSE_CONTAINER)) {
+            self.remove_unused_layers().await?;
+        }
+        Ok(())
     }
 }
 
@@ -191,6 +217,14 @@ impl LogSource for TaskContainers {
             found => found.map(|(_tty, lines)| lines),
         }
     }
+}
+
+fn kept_layer(task: &Task, assignments: &AssignmentSet) -> Option<KeptLayer> {
+    let name = task.compose_container_id()?;
+    // A task that has just been withdrawn will not run, and must not discard the files that its successor inherits.
+    let inherits = assignments.tasks.get(&task.id).is_none_or(|assigned| assigned.inherits_files);
+    let earlier_files = if inherits { EarlierFiles::Inherit } else { EarlierFiles::Discard };
+    Some(KeptLayer { name, earlier_files })
 }
 
 fn stack_of(record: &ContainerRecord) -> String {

@@ -13,6 +13,7 @@ mod clock;
 mod containers;
 mod driver;
 mod failure;
+mod hooks;
 mod images;
 mod local_volumes;
 mod mount_content;

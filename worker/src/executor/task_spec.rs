@@ -5,8 +5,9 @@
 
 use shoal_engine::{ContainerError, ContainerSpec, DeviceMapping, DeviceRequest, ImageMount, MemoryFile, Sandbox};
 use shoal_proto::model::{self, ContainerKey, Id, LogDriver, Task, TaskId};
+use shoal_syntax::hooks::Hook;
 use shoal_syntax::host_access::{Device, HostAccess};
-use shoal_syntax::label::LabelError;
+use shoal_syntax::label::{LabelError, POST_START, PRE_STOP};
 use shoal_worker_core::ContainerFile;
 
 use super::namespaces::join;
@@ -60,8 +61,26 @@ pub(super) fn container_spec(request: CreateRequest) -> Result<ContainerSpec, La
     };
     grant_host_access(&mut spec)?;
     join(&mut spec, &joined)?;
+    Hook::from_label(&spec.labels, POST_START)?;
+    Hook::from_label(&spec.labels, PRE_STOP)?;
     spec.labels.extend(swarm_labels(&task));
+    if task.has_compose_life_cycle() {
+        add_compose_identity(&mut spec, &task);
+    }
     Ok(spec)
+}
+
+/// Adds the host name and the labels that differ between the containers of one Compose service.
+fn add_compose_identity(spec: &mut ContainerSpec, task: &Task) {
+    // Without a network namespace of its own, a container has the host name of that namespace's owner.
+    if spec.hostname.is_none() && spec.sandbox.is_some() {
+        spec.hostname = task.compose_hostname();
+    }
+    if task.service_labels.contains_key(model::ONE_OFF_OF) {
+        spec.labels.insert("com.docker.compose.oneoff".to_owned(), "True".to_owned());
+    } else {
+        spec.labels.insert("com.docker.compose.container-number".to_owned(), task.compose_number().to_string());
+    }
 }
 
 /// Applies the service's container labels. The engine adds the image's labels later, so those grant nothing.

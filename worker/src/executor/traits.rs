@@ -17,8 +17,8 @@ use shoal_proto::model::{
     Peers, PullCredentials, ServiceSet, Task, TaskId, TaskTraffic,
 };
 use shoal_worker_core::{
-    AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, Input, JoinedTasks, MoveRecord, MoveStep,
-    ProbedHost,
+    AdoptedState, ContainerFile, EndpointInfo, EndpointPlan, Failure, HookRun, Input, JoinedTasks, MoveRecord,
+    MoveStep, ProbedHost,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -127,6 +127,8 @@ pub(crate) trait Containers: Debug + Send + Sync {
     /// Creates a container without starting it. May wait for the file servers of its volumes.
     async fn create(&self, request: CreateRequest) -> Result<(), Failure>;
     async fn start(&self, container: &str) -> Result<Started, Failure>;
+    /// Runs commands in a container. The error describes the one that failed.
+    async fn run_hooks(&self, container: &str, run: HookRun) -> Result<(), String>;
     /// Sends the stop signal, and SIGKILL after `grace`. Returns after the exit has been sent to the core.
     async fn stop(&self, container: &str, signal: Option<String>, grace: Duration) -> Result<(), Failure>;
     /// Kills all leased containers at `until` on `CLOCK_BOOTTIME`, unless this is called again first.

@@ -268,6 +268,8 @@ const DANGEROUS: &[(Edit, &str, &str)] = &[
     (|it| it.task.container.ulimits.push(Ulimit { name: "rtprio".into(), soft: 9, hard: 9 }), "", "ulimit=rtprio"),
     (|it| label(&mut it.task.container.sysctls, "net.core.somaxconn=9"), "", "sysctl=net.core.somaxconn"),
     (|it| label(&mut it.task.container.labels, "shoal.privileged= true"), "", ""),
+    (|it| label(&mut it.task.container.labels, r#"shoal.post-start=[{"command":["a"],"privileged":true}]"#), "", ""),
+    (|it| label(&mut it.task.container.labels, r#"shoal.pre-stop=[{"command":["a"],"privileged":true}]"#), "", ""),
     (|it| label(&mut it.task.container.labels, "shoal.devices=/dev/sda"), "", ""),
     (|it| label(&mut it.task.container.labels, "shoal.api=read-only"), "", "api=read-only"),
     (|it| label(&mut it.task.container.labels, "com.docker.stack.namespace=bank"), "", ""),

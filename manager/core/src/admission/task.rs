@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{ContainerSpec, HealthCheck, LogConfig, MountKind, Resources, TaskSpec};
+use shoal_syntax::hooks::Hook;
 use shoal_syntax::host_access::HostAccess;
+use shoal_syntax::label::{POST_START, PRE_STOP};
 use shoal_syntax::reference::is_reference;
 
 use super::Problems;
@@ -59,6 +61,11 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     }
     if let Err(error) = HostAccess::from_labels(&container.labels) {
         problems.add(error.to_string());
+    }
+    for key in [POST_START, PRE_STOP] {
+        if let Err(error) = Hook::from_label(&container.labels, key) {
+            problems.add(error.to_string());
+        }
     }
     for ulimit in &container.ulimits {
         let (soft, hard) = (ulimit.soft, ulimit.hard);

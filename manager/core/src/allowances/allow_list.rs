@@ -11,9 +11,10 @@ use shoal_proto::model::{
     ServiceRoutes, ServiceSpec, TaskSpec, TmpfsOptions, VolumeOptions,
 };
 use shoal_syntax::access::Allowance;
+use shoal_syntax::hooks::Hook;
 use shoal_syntax::label::{
-    self, API, BACKUP_TO, Deployer, NAMESPACES, Object, PRIVILEGED, ROUTE_FORWARD_AUTH, SNAPSHOT_BINDS, VERSION_OF,
-    Value,
+    self, API, BACKUP_TO, Deployer, NAMESPACES, Object, POST_START, PRE_STOP, PRIVILEGED, ROUTE_FORWARD_AUTH,
+    SNAPSHOT_BINDS, VERSION_OF, Value,
 };
 use shoal_syntax::namespaces::{Namespaces, Owner};
 
@@ -225,6 +226,15 @@ let ContainerSpec {
                 (PRIVILEGED, "false") => {}
                 (API, value) => self.require(Allowance::Api, value),
                 (NAMESPACES, _) => self.namespaces(Namespaces::from_labels(labels).unwrap_or_default()),
+                (POST_START | PRE_STOP, _) => {
+                    let is_privileged = |hook: &Hook| {
+                        let Hook { privileged, command: _, user: _, working_dir: _, environment: _ } = hook;
+                        *privileged
+                    };
+                    // Admission refuses a malformed label.
+                    let hooks = Hook::from_label(labels, key).unwrap_or_default();
+                    self.refuse_if(hooks.iter().any(is_privileged), format_args!("a privileged command in {key:?}"));
+                }
                 (STACK_LABEL, _) => self.refuse_if(value != self.stack, "another stack's label on its containers"),
                 _ => self.refuse_if(!is_free(Object::Container, key), format_args!("the container label {key:?}")),
             }

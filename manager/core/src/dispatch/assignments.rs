@@ -14,10 +14,11 @@ use shoal_proto::template::{Budget, Scope, TaskContext, Template};
 use crate::backups::slot::{has_standby, is_withheld};
 use crate::labels::network_options::{is_encrypted, requested_mtu};
 use crate::predicates::{is_lost, keeps_tunnel};
-use crate::reconcile::allocator::overlays;
+use crate::reconcile::allocator::{chosen_ip, overlays};
+use crate::reconcile::compose::inherits_files;
 use crate::reconcile::readiness::route_check;
 use crate::reconcile::volumes::plugin_view;
-use crate::store::Tables;
+use crate::store::{Slot, Tables};
 
 /// Returns the task if it belongs in the node's assignments, which it does from assignment until deletion. An orphaned
 /// task is never sent again.
@@ -51,6 +52,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         reports_cpu: reports_cpu(tables, task),
         route_check: route_check(tables, task),
         has_open_requests: false,
+        inherits_files: inherits_files(tables, task),
     }
 }
 
@@ -114,7 +116,19 @@ pub(super) fn is_assigned(task: &Task, node: NodeId) -> bool {
 
 /// Returns whether the task is a load-balancing backend of its service.
 pub(super) fn is_backend(task: &Task) -> bool {
-    can_serve(task) && task.desired == TaskState::Running && !task.status.draining
+    can_serve(task) && task.desired == TaskState::Running && !is_leaving(task)
+}
+
+/// Returns whether the task's worker is about to stop it. A task that starts again after a reboot has the same mark.
+pub(super) fn is_leaving(task: &Task) -> bool {
+    task.status.draining && !task.status.is_restarting()
+}
+
+/// Returns whether the task is a backend only because Compose would send it connections, and a ready task of its slot
+/// takes those instead. A start-first update then loses none.
+fn yields_to_ready_task(tables: &Tables, task: &Task) -> bool {
+    let is_ready = |other: &&Arc<Task>| is_backend(other) && !other.status.runs_unready() && !is_lost(tables, other);
+    task.status.runs_unready() && tables.slot_tasks((task.service, Slot::of(task))).iter().any(is_ready)
 }
 
 /// Returns whether the task's own names resolve although it is not a backend yet, so that replicas can find each other
@@ -130,14 +144,16 @@ pub(super) fn backends(tables: &Tables, service: ServiceId, side: Side) -> impl 
     let stored = tables.service(service);
     let is_on_side =
         move |task: &Task| stored.is_some_and(|service| service.is_canary_slot(task.slot)) == (side == Side::Canary);
-    let all = move || tables.service_tasks(service).filter(move |task| is_backend(task) && is_on_side(task));
+    let is_chosen = move |task: &Task| is_backend(task) && is_on_side(task) && !yields_to_ready_task(tables, task);
+    let all = move || tables.service_tasks(service).filter(move |task| is_chosen(task));
     let are_all_lost = side == Side::Stable && all().all(|task| is_lost(tables, task));
     all().filter(move |task| are_all_lost || !is_lost(tables, task))
 }
 
 /// Returns whether the task could serve connections if it were sent any.
 pub(super) fn can_serve(task: &Task) -> bool {
-    task.status.effective_state() == TaskState::Running && !task.attachments.is_empty()
+    let is_up = task.status.effective_state() == TaskState::Running || task.status.runs_unready();
+    is_up && !task.attachments.is_empty()
 }
 
 /// Returns the network, node and address of each attachment of an assigned, non-terminal task.
@@ -196,32 +212,34 @@ pub(super) fn network_service(
     (network, id): (NetworkId, ServiceId),
 ) -> Option<NetworkService> {
     let service = tables.service(id)?;
-    let (_, attachment) = overlays(tables, &service.spec.task).find(|(requested, _)| requested.id == network)?;
+    let (stored, attachment) = overlays(tables, &service.spec.task).find(|(requested, _)| requested.id == network)?;
     let on_network = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(held, ..)| *held == network)?;
         let hostname = tables.node(node).and_then(|node| hostname(task, node));
-        Some((
-            task.id,
-            NetworkTask { name: task.name(), hostname, address, node, listening: task.status.ports.listening },
-        ))
+        let compose_name = task.compose_name();
+        let listening = task.status.ports.listening;
+        Some((task.id, NetworkTask { name: task.name(), hostname, compose_name, address, node, listening }))
     };
     let mut tasks: SortedMap<_, _> = backends(tables, id, Side::Stable).filter_map(on_network).collect();
     exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
     let starting = tables
         .service_tasks(id)
         .filter(|task| is_starting(task) && !is_lost(tables, task) && !service.is_canary_slot(task.slot));
+    let starting = starting.filter(|task| !tasks.contains_key(&task.id)).filter_map(on_network).collect();
     Some(NetworkService {
         name: service.spec.name.clone(),
         aliases: attachment.aliases.clone(),
         vip: service.endpoint.virtual_ips.iter().find(|held| held.network == network).map(|held| held.address.address),
         tasks,
-        starting: starting.filter_map(on_network).collect(),
+        starting,
+        resolves_to_tasks: service.spec.compose_container().is_some() && chosen_ip(&service.spec, stored).is_none(),
     })
 }
 
-/// Returns the task's expanded hostname, if its spec sets one.
+/// Returns the task's expanded hostname, unless that is the short ID of its container.
 fn hostname(task: &Task, node: &Node) -> Option<String> {
-    let template = Template::parse(task.spec.container.hostname.as_ref()?, Scope::Spec).ok()?;
+    let Some(hostname) = &task.spec.container.hostname else { return task.compose_hostname() };
+    let template = Template::parse(hostname, Scope::Spec).ok()?;
     template.expand(&TaskContext::new(task, &node.description), &mut Budget::for_name()).ok()
 }
 

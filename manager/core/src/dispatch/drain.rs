@@ -10,7 +10,7 @@ use std::sync::Arc;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Drained, NodeId, Revision, ServiceId, Task, TaskId, TaskState};
 
-use super::assignments::{can_serve, is_backend};
+use super::assignments::{can_serve, is_backend, is_leaving};
 use crate::store::{Difference, Tables};
 
 /// All draining tasks.
@@ -152,5 +152,5 @@ impl DrainingTask {
 
 /// Returns whether the task is running and may still be a backend on some nodes, but should no longer be one.
 fn is_draining(task: &Task) -> bool {
-    can_serve(task) && (task.desired >= TaskState::Shutdown || task.status.draining)
+    can_serve(task) && (task.desired >= TaskState::Shutdown || is_leaving(task))
 }

@@ -134,7 +134,7 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> Sorted
         let (_, node, address) = task_addresses(task).find(|(network, ..)| Some(*network) == ingress)?;
         Some((task.id, RouteBackend { name: task_name(task), address, node, ports: original_ports(tables, task) }))
     };
-    backends(tables, service, side).filter_map(backend).collect()
+    backends(tables, service, side).filter(|task| !task.status.runs_unready()).filter_map(backend).collect()
 }
 
 /// Keeps a task on its original port until it is known to listen on a route's new one.

@@ -216,8 +216,10 @@ impl LeaderState {
         if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
         }
-        // Only the managers set reasons. The worker does not know why it was asked to stop the task.
-        report.status.stored_reason = None;
+        // The managers set all other reasons. The worker does not know why it was asked to stop the task.
+        if !(report.status.runs_unready() && task.has_compose_life_cycle()) {
+            report.status.stored_reason = None;
+        }
         if task.status.reason() == Some(TaskReason::Evicted) {
             report.status.error.clone_from(&task.status.error);
             report.status.stored_reason = task.status.stored_reason;
@@ -268,7 +270,9 @@ fn is_starting(state: TaskState) -> bool {
 /// traffic until it runs.
 fn restarting(reported: TaskStatus) -> TaskStatus {
     let message = "starting again: its host has restarted".to_owned();
-    TaskStatus { state: TaskState::Running, draining: true, pid: None, message, ..reported }
+    // The mark hides that the worker is about to stop the container, and the reason would bring it connections.
+    let stored_reason = if reported.draining { None } else { reported.stored_reason };
+    TaskStatus { state: TaskState::Running, draining: true, pid: None, message, stored_reason, ..reported }
 }
 
 /// Returns when the task entered its state: the worker's timestamp if it is plausible, otherwise `now`. Workers' clocks

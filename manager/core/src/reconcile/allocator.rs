@@ -16,17 +16,17 @@ use shoal_proto::model::{
     PortProtocol, PublishMode, Service, ServiceId, Task, TaskReason, TaskSpec, VirtualIp,
 };
 
+use super::compose::{awaits_predecessor, predecessor};
 use crate::limits::DYNAMIC_PORTS;
 use crate::plan::{Plan, Step};
 use crate::predicates::needs_ingress;
 use crate::store::Tables;
 
 use pool::Pools;
-use static_ips::chosen_ip;
 
 pub use attachments::decide_attachments;
 pub use pool::AllocatorCursor;
-pub(crate) use static_ips::check_virtual_ips;
+pub(crate) use static_ips::{check_virtual_ips, chosen_ip};
 
 /// Returns the overlay networks of a task spec in spec order, excluding the ingress network.
 pub fn overlays<'a>(
@@ -200,6 +200,9 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
         if plan.is_full() {
             break;
         }
+        if awaits_predecessor(tables, task) {
+            continue;
+        }
         let Some(service) = tables.service(task.service) else {
             plan.push(Step::Admit { task: task.id, attachments: Vec::new() });
             continue;
@@ -247,8 +250,12 @@ fn attachments(
         return Err(service_allocation_error(tables, service));
     }
     let mut allocated = Vec::new();
+    // The names of a Compose service resolve to its tasks, and programs such as nginx resolve them only once.
+    let earlier = predecessor(tables, task).map_or(&[][..], |last| &last.attachments);
     for (network, aliases) in networks {
-        let Some(address) = pools.take(network.id, cursor) else {
+        let previous = earlier.iter().find(|held| held.network == network.id);
+        let inherited = previous.and_then(|held| pools.claim(network, held.address.address).ok());
+        let Some(address) = inherited.or_else(|| pools.take(network.id, cursor)) else {
             pools.release(&allocated);
             return Err(pools.exhaustion_message(network));
         };

@@ -70,6 +70,11 @@ impl<'a> Migrations<'a> {
             return;
         }
         for task in earlier {
+            if newest.node == task.node && newest.shares_container_with(task) {
+                // Its node starts the newest task only after this one has stopped.
+                plan.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
+                continue;
+            }
             let is_leaving = should_migrate(tables, service, task);
             let unreachable = is_replaceable_unreachable(tables, service, task);
             if !is_leaving && !unreachable && !is_current(tables, service, task) && !is_paused(service) {

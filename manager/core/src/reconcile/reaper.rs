@@ -3,6 +3,7 @@
 
 use shoal_proto::model::{ServiceId, Task, TaskState, WaitForVolumes};
 
+use super::compose::holder_of_files;
 use super::update;
 use crate::limits::WATCHED_HISTORY;
 use crate::plan::{Plan, Step, backoff};
@@ -28,7 +29,8 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
             .map(|task| task.id)
     };
     let waits = |task: &Task| service.is_some_and(|it| wait_policy(tables, it, &task.spec) != WaitForVolumes::No);
-    let pins_slot = |task: &Task| Some(task.id) == data_holder && waits(task);
+    let file_holder = service.and_then(|service| holder_of_files(service, &tasks)).map(|task| task.id);
+    let pins_slot = |task: &Task| (Some(task.id) == data_holder && waits(task)) || Some(task.id) == file_holder;
     for task in &tasks {
         let state = task.status.state;
         // A task that never reached a node has no worker to report its shutdown.
@@ -69,6 +71,7 @@ pub fn decide(tables: &Tables, slot: SlotKey) -> Plan {
     // Always keep the newest task, because it shows that the slot was filled.
     let older = &kept[..kept.len().saturating_sub(1)];
     let mut counted = update::tasks_to_retain(service, &tasks);
+    counted.extend(file_holder);
     if let Some(release) = release {
         // It shows whether the release has broken the slot.
         counted.extend(tasks.iter().rfind(|task| task.meta.created_at < release.meta.created_at).map(|task| task.id));

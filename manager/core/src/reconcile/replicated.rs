@@ -5,6 +5,7 @@ use std::sync::Arc;
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{MountKind, NodeId, Service, Task, TaskState};
 
+use super::compose::last_container;
 use super::restart_policy::is_finished;
 use crate::limits::SLOTS_REMOVED_AT_ONCE;
 use crate::plan::{Plan, Step};
@@ -18,10 +19,15 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks);
     let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
     let mut dead = SortedSet::new();
+    // The dead slots whose tasks, with their files and logs, stay if the service starts again.
+    let mut resumable = SortedSet::new();
     for slot in tables.open_slots(service.id) {
         let tasks = tables.slot_tasks((service.id, slot));
         if is_kept(&tasks) {
             kept += 1;
+        } else if service.spec.compose_container().is_some() && last_container(&tasks).is_some() {
+            resumable.insert(slot);
+            dead.insert(slot);
         } else {
             remove_all(&tasks, &mut plan);
             dead.insert(slot);
@@ -41,10 +47,19 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     }
     let is_replica = |slot: &Slot| replicas == 0 || !service.is_canary_slot(slot.number());
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
+    if kept >= wanted {
+        for slot in &resumable {
+            remove_all(&tables.slot_tasks((service.id, *slot)), &mut plan);
+        }
+    }
     if kept > wanted {
         let staying = wanted.max(kept.saturating_sub(SLOTS_REMOVED_AT_ONCE));
         let kept = tables.service_slots(service.id).filter(|(slot, _)| !dead.contains(slot) && is_replica(slot));
-        for (_, tasks) in scale_down_order(tables, kept.collect()).into_iter().skip(staying) {
+        let by_number: Vec<_> = kept.collect();
+        // As in Compose, the containers with the lowest numbers stay, because others may use their names.
+        let has_numbered_names = service.spec.compose_container().is_some();
+        let by_preference = if has_numbered_names { by_number } else { scale_down_order(tables, by_number) };
+        for (_, tasks) in by_preference.into_iter().skip(staying) {
             remove_all(&tasks, &mut plan);
         }
         return plan;
@@ -64,7 +79,8 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     });
-    let resumed = slots_with_data(tables, service, &dead, kept);
+    let mut resumed = slots_with_data(tables, service, &dead, kept);
+    resumed.extend(resumable);
     let others = free.filter(|slot| !resumed.contains(slot));
     for slot in resumed.iter().copied().chain(others).filter(is_replica).take(missing) {
         let desired = if must_wait(tables, service, slot) { TaskState::Ready } else { desired };
@@ -101,7 +117,9 @@ fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
     };
     let is_awaited = |task: &Task| service.scale.is_some() || task.desired == TaskState::Shutdown;
     let tasks = tables.slot_tasks((service.id, slot));
-    tasks.iter().any(|task| is_awaited(task) && is_stopping(tables, task) && writes(task))
+    tasks.iter().any(|task| {
+        is_awaited(task) && is_stopping(tables, task) && (writes(task) || task.compose_container().is_some())
+    })
 }
 
 type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);

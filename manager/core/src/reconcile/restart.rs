@@ -120,7 +120,9 @@ impl SlotView<'_> {
             let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
             let is_active_run = |run| self.service.active_iterations().any(|execution| execution == run);
             let outdated = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
-            let is_blameless = displaced || stopped_with_owner(task);
+            // A container of Compose that has exited follows its restart policy, whatever has become of its node.
+            let has_run_once = task.has_compose_life_cycle() && exited_on_its_own(task);
+            let is_blameless = (displaced && !has_run_once) || stopped_with_owner(task);
             let allowed =
                 (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
             if !is_replaced && !is_global_evacuation && !outdated && allowed && !self.is_served_by_earlier_task(index) {
@@ -182,7 +184,7 @@ impl SlotView<'_> {
 
     /// Returns whether the task runs with an earlier spec, and must stop before its replacement starts.
     fn awaits_stop_first(&self, task: &Task) -> bool {
-        stops_first(self.service)
+        stops_first(self.service, task)
             && is_live(task)
             && task.status.state == TaskState::Running
             && !is_lost(self.tables, task)

@@ -30,6 +30,11 @@ pub(super) fn may_restart(service: &Service, tasks: &[&Arc<Task>], ended: &Task)
     if policy.max_attempts == 0 {
         return true;
     }
+    // As in Docker, the count begins again when the user starts a container that has Compose's life cycle.
+    let was_stopped = |task: &&Arc<Task>| {
+        task.has_compose_life_cycle() && task.status.state == TaskState::Shutdown && !stopped_with_owner(task)
+    };
+    let tasks = tasks.rsplit(was_stopped).next().unwrap_or(tasks);
     // A task that was stopped for a move, or with the owner of its namespaces, uses up no attempt.
     let counted = tasks
         .iter()

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use shoal_collections::SortedSet;
 use shoal_proto::model::{NodeId, Task, TaskReason, Timestamp};
 
+use super::compose::predecessor;
 use super::leader_cache::LeaderCache;
 use crate::limits::PLAN_STEPS;
 use crate::names::task_name;
@@ -86,6 +87,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
             continue;
         }
         tasks.retain(|task| !place_with_data(tables, task, &mut node_set, &mut taken_over, &mut plan));
+        tasks.retain(|task| !place_with_files(tables, task, &mut node_set, &mut plan));
         tasks.retain(|task| !place_woken(tables, task, &mut node_set, &mut plan));
         tasks.retain(|task| {
             let better =
@@ -160,6 +162,17 @@ fn place_with_data<'a>(
     data.is_required
 }
 
+/// Places a task that continues a container on the node that has its files. Returns whether it fits there.
+fn place_with_files<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
+    let last = predecessor(tables, task).filter(|last| task.shares_container_with(last));
+    let Some(node) = last.and_then(|last| last.node) else { return false };
+    let is_placed = node_set.place_at(node, task);
+    if is_placed {
+        plan.push(Step::Assign { task: task.id, node, message: AT_FILES });
+    }
+    is_placed
+}
+
 /// Places the only task of a service that has slept on its last node, so that no request waits for a download.
 fn place_woken<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
     let scale = tables.service(task.service).and_then(|service| service.scale.as_ref());
@@ -215,6 +228,7 @@ fn set_error(task: &Task, reason: TaskReason, error: &str, plan: &mut Plan) {
 }
 
 const ASSIGNED: &str = "scheduler assigned task to node";
+const AT_FILES: &str = "scheduler assigned task to the node that has its container's files";
 const AT_VOLUMES: &str = "scheduler assigned task to the node that has its volumes";
 
 /// The node that a task was assigned to.

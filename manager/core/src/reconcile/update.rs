@@ -6,6 +6,9 @@
 //!
 //! In an atomic release, a task may exit and be restarted (see [`early_exits`]). Its slot then counts until a task has
 //! passed the monitor period.
+//!
+//! A new task with Compose's life cycle may never become healthy, so it counts as running once it is unhealthy. If it
+//! continues the old task's container, its slot is updated stop-first.
 
 mod status;
 
@@ -17,6 +20,7 @@ use shoal_proto::model::{
     UpdateState,
 };
 
+use super::compose::is_continued;
 use super::early_exits;
 use super::readiness::compose::{has_running_container, is_unmonitored};
 use super::readiness::{has_closed_route, has_unchecked_route};
@@ -27,7 +31,7 @@ use crate::plan::tasks::new_task;
 use crate::plan::{Plan, Step};
 use crate::predicates::{
     accepts_tasks, exited_on_its_own, has_failed, has_run_for, initial_desired_state, is_current, is_current_by,
-    is_live, is_lost, is_stopping, same_spec, update_state,
+    is_live, is_lost, is_stopped, is_stopping, same_spec, update_state,
 };
 use crate::store::{Slot, Tables};
 
@@ -124,11 +128,17 @@ fn config(service: &Service, rolling_back: bool) -> &UpdateConfig {
     if rolling_back { &service.spec.rollback } else { &service.spec.update }
 }
 
-/// Returns whether the service's latest update or rollback stops each old task before it starts the new one.
-pub(super) fn stops_first(service: &Service) -> bool {
+/// Returns whether the service's latest update or rollback stops this old task before it starts the new one.
+pub(super) fn stops_first(service: &Service, old: &Task) -> bool {
     let state = update_state(service);
     let rolling_back = matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused));
-    !service.spec.mode.is_job() && config(service, rolling_back).order == UpdateOrder::StopFirst
+    let is_stop_first = config(service, rolling_back).order == UpdateOrder::StopFirst;
+    !service.spec.mode.is_job() && (is_stop_first || is_continued(service, old))
+}
+
+/// Returns when a new task got as far as an update waits for.
+fn up_since(task: &Task) -> Option<Timestamp> {
+    if task.status.is_unhealthy() { Some(task.status.timestamp) } else { task.status.running_since() }
 }
 
 fn is_created_by_update(service: &Service, started: Timestamp, task: &Task) -> bool {
@@ -232,7 +242,7 @@ impl<'a> SlotView<'a> {
         let ended = |task: &Arc<Task>| exited_on_its_own(task).then_some(task.status.timestamp);
         // A slot that was scaled away and then refilled starts over, even if its removed task is still stopping.
         let kept = self.new_tasks(update).filter(|task| task.desired != TaskState::Remove);
-        kept.filter_map(|task| task.status.running_since().or_else(|| ended(task))).min()
+        kept.filter_map(|task| up_since(task).or_else(|| ended(task))).min()
     }
 
     /// Returns whether the slot counts against the update's parallelism.
@@ -287,7 +297,7 @@ impl<'a> SlotView<'a> {
 
     /// Returns whether a task with the new spec is running.
     fn has_running_new_task(&self) -> bool {
-        self.current.iter().any(|task| task.status.state == TaskState::Running)
+        self.current.iter().any(|task| task.status.state == TaskState::Running || task.status.is_unhealthy())
     }
 
     /// Returns whether a task with the new spec fits on no node.
@@ -392,6 +402,15 @@ impl Update<'_> {
         self.slots.iter().filter(is_watched).filter_map(end).collect()
     }
 
+    fn order(&self, slot: &SlotView<'_>) -> UpdateOrder {
+        let must_hand_over = |old: &&Arc<Task>| {
+            is_continued(self.service, old)
+                && !is_stopped(self.tables, old)
+                && !is_current(self.tables, self.service, old)
+        };
+        if slot.tasks.iter().any(must_hand_over) { UpdateOrder::StopFirst } else { self.config.order }
+    }
+
     fn start_slot(&self, slot: &SlotView<'_>, plan: &mut Plan) {
         let (service, slot_id) = (self.service.id, slot.slot);
         // The new tasks have exhausted their restart attempts and the update continues. Leave the slot as if the old
@@ -403,10 +422,10 @@ impl Update<'_> {
         {
             return plan.push(Step::SetDesired { task: old.id, state: TaskState::Shutdown });
         }
-        let starts_first = self.config.order == UpdateOrder::StartFirst || slot.old.is_empty();
+        let order = self.order(slot);
+        let starts_first = order == UpdateOrder::StartFirst || slot.old.is_empty();
         // A task that an earlier update stopped may still be in its grace period.
-        let must_wait =
-            self.config.order == UpdateOrder::StopFirst && slot.tasks.iter().any(|task| is_stopping(self.tables, task));
+        let must_wait = order == UpdateOrder::StopFirst && slot.tasks.iter().any(|task| is_stopping(self.tables, task));
         let desired = initial_desired_state(
             self.service,
             if starts_first && !must_wait { TaskState::Running } else { TaskState::Ready },
@@ -428,7 +447,7 @@ impl Update<'_> {
     fn stop_old_tasks(&self, slot: &SlotView<'_>, plan: &mut Plan) -> Option<String> {
         let new = slot.current.last()?;
         let waits = self.waits_for_new_task(slot);
-        let starts_first = self.config.order == UpdateOrder::StartFirst;
+        let starts_first = self.order(slot) == UpdateOrder::StartFirst;
         let conflict = if waits && starts_first { self.find_conflict(slot, new) } else { None };
         if !waits || conflict.is_some() {
             for old in &slot.old {
@@ -446,7 +465,7 @@ impl Update<'_> {
 
     /// Returns whether an old task keeps running, because the new one is not far enough.
     fn waits_for_new_task(&self, slot: &SlotView<'_>) -> bool {
-        match self.config.order {
+        match self.order(slot) {
             UpdateOrder::StartFirst => !slot.has_running_new_task() || self.may_yet_exit(slot),
             UpdateOrder::StopFirst => slot.current.last().is_some_and(|new| self.would_be_stranded(slot, new)),
         }

@@ -16,6 +16,7 @@ use shoal_manager_core::reconcile::{
 };
 use shoal_manager_core::store::{PendingState, Slot, Tables};
 use shoal_manager_core::{dry_run, explain};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, AttachmentSpec, Availability, Cluster, ClusterId, ClusterSpec, CronState,
     Endpoint, Id as _, IpamConfig, JoinTokens, ManagerStatus, Meta, Network, NetworkAttachment, NetworkId, NetworkSpec,
@@ -189,6 +190,7 @@ impl Fixture {
                 generic: generic(words),
                 engine_labels: pairs("engine-label").map(owned).collect(),
                 plugins: pairs("plugin").map(owned).map(|(kind, name)| Plugin { kind, name }).collect(),
+                format_version: if words.has("upgraded") { FormatVersion::CURRENT } else { FormatVersion::default() },
                 ..NodeDescription::default()
             },
             status: NodeStatus {
@@ -303,7 +305,7 @@ impl Fixture {
     }
 
     /// `task NAME of=SERVICE slot=N on=NODE STATE desired=STATE created=SECONDS since=SECONDS ran=SECONDS version=N
-    /// failures=N`
+    /// failures=N container unhealthy`
     fn put_task(&mut self, words: &Words<'_>) -> Result<(), String> {
         let known: Result<TaskId, String> = self.id_of(words.name);
         let before = known.clone().ok().and_then(|id| self.pending_state.tables().task(id).cloned());
@@ -353,8 +355,8 @@ impl Fixture {
                 state,
                 message: String::new(),
                 error: words.get("error").unwrap_or_default().replace('_', " "),
-                stored_reason: None,
-                container_id: None,
+                stored_reason: words.has("unhealthy").then_some(shoal_proto::model::TaskReason::Unhealthy),
+                container_id: words.has("container").then(String::new),
                 pid: None,
                 exit: None,
                 ports: PortStatus::default(),
@@ -483,12 +485,13 @@ impl Fixture {
     }
 }
 
-const STATES: [(&str, TaskState); 12] = [
+const STATES: [(&str, TaskState); 13] = [
     ("new", TaskState::New),
     ("pending", TaskState::Pending),
     ("assigned", TaskState::Assigned),
     ("preparing", TaskState::Preparing),
     ("ready", TaskState::Ready),
+    ("starting", TaskState::Starting),
     ("running", TaskState::Running),
     ("complete", TaskState::Complete),
     ("shutdown", TaskState::Shutdown),

@@ -24,6 +24,10 @@ pub(crate) fn service_spec(words: &Words<'_>) -> Result<ServiceSpec, String> {
     }
     spec.task.container.image = words.get("image").unwrap_or("web:1").to_owned();
     spec.task.container.stop_grace_period = words.seconds("grace")?;
+    if let Some(value) = words.get("compose") {
+        spec.task.container.labels.insert(shoal_syntax::label::COMPOSE_CONTAINER.to_owned(), value.to_owned());
+    }
+    spec.task.force_update = words.number("force")?.unwrap_or(0);
     let with_driver = words.all("volume-driver");
     let named = words.all("volume");
     let with_driver = with_driver.iter().map(|driver| volume("data", driver));

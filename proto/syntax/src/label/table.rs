@@ -16,6 +16,9 @@ pub const POSITIVE: RangeInclusive<time::Duration> = time::Duration::from_nanos(
 const SECONDS: Value = Duration(SECOND..=time::Duration::MAX);
 const TIME_ZONE: Value = Text("a time zone, such as `Europe/Berlin`");
 const COMMAND: Value = Text("a shell command");
+const HOOKS: Value = Text(
+    "a JSON array of objects with `command` and, optionally, `user`, `privileged`, `working_dir` and `environment`",
+);
 
 macro_rules! table {
     ($($section:literal $group:ident {$(
@@ -70,6 +73,12 @@ table! {
         List("`HOST_PATH[:CONTAINER_PATH][:PERMISSIONS]` and CDI names");
     /// Runs the tasks in a `network`, `pid` or `ipc` namespace of the host or of a service with the same home.
     NAMESPACES = "shoal.namespaces", [Container], User, Checked, 13/13, List("`KIND=host` and `KIND=service:NAME`");
+    /// Runs these commands in each container after it has started, for at most 5 minutes. If one fails, so does the
+    /// task. `shoal up` sets it from `post_start`.
+    POST_START = "shoal.post-start", [Container], User, Checked, 17/17, HOOKS;
+    /// Runs these commands in each container before its stop signal, for at most its stop grace period or 10 seconds,
+    /// whichever is longer. `shoal up` sets it from `pre_stop`.
+    PRE_STOP = "shoal.pre-stop", [Container], User, Checked, 17/17, HOOKS;
     /// Makes the tasks privileged.
     PRIVILEGED = "shoal.privileged", [Container], User, Checked, 1/1, Boolean;
     /// The size of `/dev/shm`. Default: the daemon's.

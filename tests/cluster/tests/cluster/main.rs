@@ -19,6 +19,7 @@ mod canaries;
 mod cleanup;
 mod cluster_volumes;
 mod compose_commands;
+mod compose_life_cycle;
 mod container_environment;
 mod container_fields;
 mod container_files;

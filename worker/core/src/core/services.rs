@@ -7,7 +7,7 @@ use shoal_proto::model::{NetworkId, NodeId, RouteRecord, ServiceSet, TaskId};
 
 use super::WorkerCore;
 use crate::attachments::attachment_names;
-use crate::task::TaskMachine;
+use crate::compose::Traffic;
 
 impl WorkerCore {
     /// Returns the assigned services without the tasks that should get no new connections from this host.
@@ -15,12 +15,14 @@ impl WorkerCore {
         let mut published = SortedMap::clone(&self.assignments.services);
         let mut discovery = SortedMap::clone(&self.assignments.discovery);
         for service in published.values_mut() {
-            if let Some(remaining) = self.connectable(&service.backends, None, |backend| backend.node) {
+            if let Some(remaining) = self.connectable(&service.backends, Traffic::Direct, None, |backend| backend.node)
+            {
                 Arc::make_mut(service).backends = remaining;
             }
         }
         for ((network, _), service) in &mut discovery {
-            if let Some(remaining) = self.connectable(&service.tasks, Some(*network), |task| task.node) {
+            if let Some(remaining) = self.connectable(&service.tasks, Traffic::Direct, Some(*network), |task| task.node)
+            {
                 Arc::make_mut(service).tasks = remaining;
             }
         }
@@ -31,29 +33,32 @@ impl WorkerCore {
                 // Together with the stable tasks, an unreachable canary is not kept as the last resort.
                 let mut all = service.backends.clone();
                 all.extend(canary.backends.clone());
-                if let Some(remaining) = self.connectable(&all, None, |backend| backend.node)
+                if let Some(remaining) = self.connectable(&all, Traffic::Routed, None, |backend| backend.node)
                     && let Some(canary) = &mut Arc::make_mut(service).canary
                 {
                     canary.backends.retain(|task, _| remaining.contains_key(task));
                 }
             }
-            if let Some(remaining) = self.connectable(&service.backends, None, |backend| backend.node) {
+            if let Some(remaining) = self.connectable(&service.backends, Traffic::Routed, None, |backend| backend.node)
+            {
                 Arc::make_mut(service).backends = remaining;
             }
         }
         ServiceSet { published, routes, discovery, standalone_names: attachment_names(&self.assignments) }
     }
 
-    /// Filters out local tasks that are not serving and tasks on unreachable hosts. Returns `None` if nothing is
+    /// Filters out local tasks that take no such traffic and tasks on unreachable hosts. Returns `None` if nothing is
     /// removed. `network` is `None` for the ingress network, which the probes themselves use.
     fn connectable<V: Clone>(
         &self,
         tasks: &SortedMap<TaskId, V>,
+        traffic: Traffic,
         network: Option<NetworkId>,
         node: impl Fn(&V) -> NodeId,
     ) -> Option<SortedMap<TaskId, V>> {
         let serves = |(task, backend): &(&TaskId, &V)| {
-            node(backend) != self.config.node || self.tasks.get(task).is_some_and(TaskMachine::serves)
+            node(backend) != self.config.node
+                || self.tasks.get(task).is_some_and(|machine| machine.traffic() >= traffic)
         };
         if !self.peer_health.any_unreachable() && tasks.iter().all(|entry| serves(&entry)) {
             return None;

@@ -27,13 +27,14 @@ impl WorkerCore {
     }
 
     /// Returns the longest stop grace period of the tasks that have not finished. That of a routed task counts twice,
-    /// because its open requests may use up one before the signal.
+    /// because its open requests may use up one before the signal. The time for `shoal.pre-stop` is included.
     #[must_use]
     pub fn longest_stop_grace(&self) -> Duration {
         let limits = &self.config.limits;
         let period = |machine: &TaskMachine| {
             let periods = if machine.route_check().is_some() { 2 } else { 1 };
-            machine.stop_grace(limits).saturating_mul(periods)
+            let pre_stop = machine.pre_stop_hooks(limits).map_or(Duration::ZERO, |run| run.limit);
+            machine.stop_grace(limits).saturating_mul(periods).saturating_add(pre_stop)
         };
         self.tasks.values().filter(|machine| !machine.is_finished()).map(period).fold(limits.stop_grace, Duration::max)
     }

@@ -19,6 +19,9 @@ impl WorkerCore {
         for id in std::mem::take(&mut out.touched).into_iter().chain(self.joiners.clone()) {
             while self.step_task(id, out) {}
         }
+        for id in std::mem::take(&mut self.successors) {
+            while self.step_task(id, out) {}
+        }
     }
 
     /// Performs one step of a task. Returns whether another may follow.
@@ -42,6 +45,10 @@ impl WorkerCore {
         if step == Step::Perform(Operation::RemoveContainer) && self.awaits_takeover(machine) {
             return self.apply_step(id, Step::WaitUntil(out.now + self.config.limits.retry_max), out);
         }
+        if self.awaits_handover(machine, &step) {
+            self.successors.insert(id);
+            return self.apply_step(id, Step::Wait, out);
+        }
         self.apply_step(id, step, out)
     }
 
@@ -58,7 +65,7 @@ impl WorkerCore {
 
     fn apply_step(&mut self, id: TaskId, step: Step, out: &mut Outputs) -> bool {
         let Some(machine) = self.tasks.get_mut(&id) else { return false };
-        let served = machine.serves();
+        let traffic = machine.traffic();
         match step {
             Step::Wait => {
                 machine.wake = None;
@@ -92,6 +99,7 @@ impl WorkerCore {
                     out.actions.extend(self.images.leave(id, pull));
                 }
             }
+            Step::RunPostStart => out.actions.extend(machine.begin_post_start()),
             Step::AwaitPorts(ports, limit) => {
                 machine.ports = PortsCheck::InProgress { reported: machine.reported_ports() };
                 machine.awaits_ports_since.get_or_insert(out.now);
@@ -104,11 +112,7 @@ impl WorkerCore {
                 }
                 out.services_changed = true;
             }
-            Step::MarkLocallyDrained => {
-                if let Some(stop) = &mut machine.stop {
-                    stop.drained_at = Some(out.now);
-                }
-            }
+            Step::MarkLocallyDrained => machine.mark_locally_drained(out.now),
             Step::Interrupt | Step::Resume => self.set_interrupted(id, step == Step::Interrupt, out),
             Step::ReportInterrupted => {
                 INTERRUPTED.clone_into(&mut machine.status.message);
@@ -124,7 +128,7 @@ impl WorkerCore {
                 return false;
             }
         }
-        out.services_changed |= self.tasks.get(&id).is_some_and(|machine| served != machine.serves());
+        out.services_changed |= self.tasks.get(&id).is_some_and(|machine| traffic != machine.traffic());
         true
     }
 

@@ -89,6 +89,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         reports_cpu: false,
         route_check: None,
         has_open_requests: false,
+        inherits_files: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

@@ -80,7 +80,8 @@ impl Files {
     }
 
     fn upper(&self, id: &str) -> PathBuf {
-        self.containers.dir(id).file("upper")
+        let upper = self.containers.dir(id).file("upper");
+        std::fs::read_link(&upper).unwrap_or(upper)
     }
 }
 

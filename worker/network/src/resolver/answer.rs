@@ -84,6 +84,7 @@ pub(super) fn answer(query: &[u8], zones: &Zones, asker: Asker<'_>, transport: T
     }
     let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
     if let Some(own) = found.own.and_then(|address| record_data(address, question.query_type())) {
+        data.retain(|other| *other != own);
         data.insert(0, own);
         ttl = TTL_TASK;
     }

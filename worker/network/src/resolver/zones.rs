@@ -70,7 +70,7 @@ struct Zone {
     names: HashMap<String, Addresses>,
     /// The services that have each name or alias.
     services: HashMap<String, Vec<String>>,
-    /// The tasks' host names. They apply only if no service, alias or container has the name.
+    /// The tasks' host names and Compose's names for their containers. They apply only if no service, alias or container has the name.
     hostnames: HashMap<String, Addresses>,
     reverse: HashMap<IpAddr, String>,
 }
@@ -229,6 +229,9 @@ impl Zone {
         let tasks: SortedSet<IpAddr> =
             service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
         let (addresses, ttl) = match service.vip {
+            // A client that asks just before the first container runs gets an address that will lead to it.
+            Some(vip) if service.resolves_to_tasks && tasks.is_empty() => (network.addresses(vip), TTL_TASK),
+            Some(_) if service.resolves_to_tasks => (tasks.clone(), TTL_TASK),
             Some(vip) => (network.addresses(vip), TTL_VIP),
             None => (tasks.clone(), TTL_TASK),
         };
@@ -239,23 +242,29 @@ impl Zone {
             self.add_record(name, &addresses, ttl);
         }
         for (id, task) in &service.tasks {
-            self.add_task(*id, task, task.hostname.as_deref(), network.addresses(task.address));
+            self.add_task(*id, task, host_names(task), &network.addresses(task.address));
         }
         // Replicas whose health checks wait for their peers must find each other before any of them is ready. During a
         // start-first update, a host name stays with the running task.
-        let running: SortedSet<&str> = service.tasks.values().filter_map(|task| task.hostname.as_deref()).collect();
+        let running: SortedSet<&str> = service.tasks.values().flat_map(host_names).collect();
         for (id, task) in &service.starting {
-            let hostname = task.hostname.as_deref().filter(|name| !running.contains(name));
-            self.add_task(*id, task, hostname, network.addresses(task.address));
+            let free_names = host_names(task).filter(|name| !running.contains(name));
+            self.add_task(*id, task, free_names, &network.addresses(task.address));
         }
         let vips = service.vip.into_iter().flat_map(|vip| network.addresses(vip));
         self.reverse.extend(vips.map(|address| (address, service.name.clone())));
     }
 
-    fn add_task(&mut self, id: TaskId, task: &NetworkTask, hostname: Option<&str>, addresses: SortedSet<IpAddr>) {
+    fn add_task<'a>(
+        &mut self,
+        id: TaskId,
+        task: &NetworkTask,
+        host_names: impl Iterator<Item = &'a str>,
+        addresses: &SortedSet<IpAddr>,
+    ) {
         // The short container ID is the default host name.
-        self.add_container(&[task.name.clone(), short_container_id(id)], &addresses);
-        if let Some(name) = hostname {
+        self.add_container(&[task.name.clone(), short_container_id(id)], addresses);
+        for name in host_names {
             let none = Addresses { addresses: SortedSet::new(), ttl: TTL_TASK };
             self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
         }
@@ -267,6 +276,10 @@ impl Zone {
         entry.addresses.extend(addresses);
         entry.ttl = entry.ttl.min(ttl);
     }
+}
+
+fn host_names(task: &NetworkTask) -> impl Iterator<Item = &str> {
+    task.hostname.iter().chain(&task.compose_name).map(String::as_str)
 }
 
 #[cfg(test)]
@@ -286,7 +299,17 @@ pub(super) mod tests {
             let name = format!("{name}.{}.x", number + 1);
             let id = TaskId::from_random(u128::from(address[3]));
             let (address, node) = (IpAddr::from(*address), NodeId::from_random(1));
-            (id, NetworkTask { name, hostname: None, address, node, listening: Listening::default() })
+            (
+                id,
+                NetworkTask {
+                    name,
+                    hostname: None,
+                    compose_name: None,
+                    address,
+                    node,
+                    listening: Listening::default(),
+                },
+            )
         };
         NetworkService {
             name: name.to_owned(),
@@ -294,6 +317,7 @@ pub(super) mod tests {
             vip: vip.map(IpAddr::from),
             tasks: tasks.iter().enumerate().map(task).collect(),
             starting: Default::default(),
+            resolves_to_tasks: false,
         }
     }
 
@@ -383,6 +407,21 @@ pub(super) mod tests {
         let replaced = NetworkTask { address: running, ..db.starting[&TaskId::from_random(7)].clone() };
         db.tasks.insert(TaskId::from_random(8), replaced);
         assert_eq!(zones_of(db).find_host(&on, "db-1").unwrap().addresses, [running].into());
+    }
+
+    #[test]
+    fn the_names_of_a_compose_service_resolve_to_its_containers() {
+        let (on, vip, address) = ([network(1)], IpAddr::from([10, 0, 1, 2]), IpAddr::from([10, 0, 1, 7]));
+        let mut db = NetworkService { resolves_to_tasks: true, ..service("db", Some([10, 0, 1, 2]), &[[10, 0, 1, 7]]) };
+        db.tasks.get_mut(&TaskId::from_random(7)).unwrap().compose_name = Some("shop-db-1".to_owned());
+        let zones = zones_of(db.clone());
+        assert_eq!(zones.find(&on, "db").unwrap().addresses, [address].into());
+        assert_eq!(zones.find(&on, "all").unwrap().addresses, [address].into());
+        assert_eq!(zones.find_host(&on, "shop-db-1").unwrap().addresses, [address].into());
+        assert_eq!(zones.vip_backends(&on, vip), [address]);
+
+        db.tasks.clear();
+        assert_eq!(zones_of(db).find(&on, "db"), Some(&Addresses { addresses: [vip].into(), ttl: TTL_TASK }));
     }
 
     #[test]

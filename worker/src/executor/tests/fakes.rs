@@ -40,6 +40,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         reports_cpu: false,
         route_check: None,
         has_open_requests: false,
+        inherits_files: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),
@@ -293,6 +294,10 @@ impl Containers for FakeContainers {
             assert_eq!(states.insert(task, FakeState::Running), Some(FakeState::Created));
         });
         Ok(Started { pid: 5, awaits_health: false })
+    }
+
+    async fn run_hooks(&self, _: &str, _: shoal_worker_core::HookRun) -> Result<(), String> {
+        Ok(())
     }
 
     async fn stop(&self, container: &str, _: Option<String>, _: Duration) -> Result<(), Failure> {

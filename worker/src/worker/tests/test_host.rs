@@ -80,6 +80,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         reports_cpu: false,
         route_check: None,
         has_open_requests: false,
+        inherits_files: false,
         task: Task {
             id: task_id(n),
             meta: Meta::default(),

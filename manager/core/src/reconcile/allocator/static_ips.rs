@@ -11,7 +11,7 @@ use super::overlays;
 use super::pool::{Pools, chosen_ips};
 use crate::store::Tables;
 
-pub(super) fn chosen_ip(spec: &ServiceSpec, network: &Network) -> Option<IpAddr> {
+pub(crate) fn chosen_ip(spec: &ServiceSpec, network: &Network) -> Option<IpAddr> {
     chosen_ips(spec).find(|address| has_configured_subnet(network, *address))
 }
 

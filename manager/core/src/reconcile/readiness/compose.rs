@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{Condition, FailureAction, Service, ServiceMode, Task, TaskState, Timestamp};
-use shoal_syntax::label::COMPOSE_CONTAINER;
+use shoal_syntax::label::{COMPOSE_CONTAINER, POST_START};
 
 use super::{Readiness, failure, last_compose_release, paused_update, readiness, takes_tasks, task_failure};
 use crate::predicates::{exited_on_its_own, is_current, is_live, is_lost};
@@ -73,9 +73,12 @@ pub(crate) fn is_unmonitored(tables: &Tables, service: &Service) -> bool {
     spec.task.container.labels.contains_key(COMPOSE_CONTAINER) || last_compose_release(tables, spec).is_some()
 }
 
-/// A task is `Starting` from before its container starts until that is healthy.
+/// A task is `Starting` from before its container starts until that is healthy. Compose also waits for `post_start`, and
+/// the agent reports a reason only after that.
 pub(crate) fn has_running_container(task: &Task) -> bool {
+    let has_post_start = task.has_compose_life_cycle() && task.spec.container.labels.contains_key(POST_START);
     match task.status.state {
+        TaskState::Starting if has_post_start => task.status.runs_unready(),
         TaskState::Starting => task.status.pid.is_some(),
         state => state == TaskState::Running,
     }

@@ -118,6 +118,7 @@ fn stable_tasks<'a>(
         is_stable &= first.status.state == TaskState::Running
             && may_start_first(service, &first.spec)
             && !has_data(tables, first)
+            && first.compose_container().is_none()
             && !service.spec.has_home()
             && !is_presumed_running(tables, service, first)
             && !first.node.is_some_and(|node| is_disconnected(tables, node))

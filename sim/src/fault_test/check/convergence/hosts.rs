@@ -144,7 +144,8 @@ impl Swarm<'_> {
                     task.id,
                     NetworkTask {
                         name: task.name(),
-                        hostname: None,
+                        hostname: task.compose_hostname(),
+                        compose_name: task.compose_name(),
                         address: held.address.address,
                         node: task.node?,
                         listening: task.status.ports.listening,
@@ -161,6 +162,7 @@ impl Swarm<'_> {
                 vip: vip.map(|held| held.address.address),
                 tasks: self.tasks_of(service.id).filter(|task| runs(task)).filter_map(task).collect(),
                 starting: self.tasks_of(service.id).filter(|task| is_starting(task)).filter_map(task).collect(),
+                resolves_to_tasks: service.spec.compose_container().is_some(),
             }))
         };
         let services = self.committed().services.values();

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use shoal_collections::SortedMap;
-use shoal_proto::model::{NetworkId, STACK_LABEL, Task};
+use shoal_proto::model::{NetworkId, ONE_OFF_OF, STACK_LABEL, Task};
 
 use super::{Addresses, Zone, Zones};
 
@@ -16,6 +16,17 @@ pub(crate) struct AskingTask {
     /// `SERVICE.SLOT.`, with which the names of the tasks in its slot begin.
     slot_prefix: String,
     addresses: SortedMap<NetworkId, IpAddr>,
+    finds_itself: FindsItself,
+}
+
+/// When the names of its service lead a task to its own address first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FindsItself {
+    UntilReady,
+    /// As in Compose, it may listen on its service's name at any time.
+    Always,
+    /// As in Compose, a one-off job is a client of its service.
+    Never,
 }
 
 /// The addresses of a name.
@@ -28,11 +39,19 @@ pub(crate) struct Found<'a> {
 
 impl AskingTask {
     pub(crate) fn new(task: &Task) -> Self {
+        let finds_itself = if !task.has_compose_life_cycle() {
+            FindsItself::UntilReady
+        } else if task.service_labels.contains_key(ONE_OFF_OF) {
+            FindsItself::Never
+        } else {
+            FindsItself::Always
+        };
         Self {
             service: task.service_name.to_lowercase(),
             stack_prefix: task.service_labels.get(STACK_LABEL).map(|stack| format!("{}_", stack.to_lowercase())),
             slot_prefix: task.name().to_lowercase().trim_end_matches(|letter| letter != '.').to_owned(),
             addresses: task.attachments.iter().map(|held| (held.network, held.address.address)).collect(),
+            finds_itself,
         }
     }
 
@@ -73,8 +92,12 @@ impl Zone {
     fn find_self(&self, task: &AskingTask, address: IpAddr, name: &str) -> Option<Found<'_>> {
         let records = self.names.get(name);
         let ready = &self.names.get(&format!("tasks.{name}"))?.addresses;
-        if ready.contains(&address) {
-            return Some(Found { own: None, records });
+        let is_ready = ready.contains(&address);
+        match task.finds_itself {
+            FindsItself::Never => return Some(Found { own: None, records }),
+            FindsItself::UntilReady if is_ready => return Some(Found { own: None, records }),
+            FindsItself::Always if is_ready => return Some(Found { own: Some(address), records }),
+            FindsItself::UntilReady | FindsItself::Always => {}
         }
         let mut ready_names = ready.iter().filter_map(|other| self.reverse.get(other));
         let has_peers = ready_names.any(|other| !other.to_lowercase().starts_with(&task.slot_prefix));
@@ -107,6 +130,7 @@ mod tests {
             stack_prefix: Some("shop_".to_owned()),
             slot_prefix: "shop_web.1.".to_owned(),
             addresses: [(network(2), IpAddr::from([10, 0, 2, 9]))].into(),
+            finds_itself: FindsItself::UntilReady,
         };
         let zones = Zones::new(&set, &SortedMap::new());
         let found = zones.find_own(&[network(1), network(2)], &task, name)?;

@@ -1,0 +1,58 @@
+//! The rules by which a task with Compose's life cycle (`shoal.compose.container`) follows the last one of its slot.
+//!
+//! The successor waits until its predecessor has stopped, and then gets its addresses and, if it fits there, its node.
+//! The node keeps a container's files while it is assigned a task that shares that container. The predecessor therefore
+//! stays in the store until the successor has a container.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Service, Task, TaskState};
+
+use crate::predicates::{accepts_tasks, is_live, is_stopping};
+use crate::store::{Slot, Tables};
+
+/// Returns the last of a slot's tasks that has had a container, if that has Compose's life cycle.
+pub(super) fn last_container<'a>(tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
+    let had_container = |task: &Task| task.status.container_id.is_some() || task.status.running_since().is_some();
+    tasks.iter().copied().rfind(|task| had_container(task)).filter(|task| task.compose_container().is_some())
+}
+
+/// Returns the task that had the slot's container before this one. Both have Compose's life cycle.
+pub(super) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Arc<Task>> {
+    task.compose_container()?;
+    let mut earlier = tables.slot_tasks((task.service, Slot::of(task)));
+    earlier.retain(|other| other.meta.created_at < task.meta.created_at);
+    last_container(&earlier)
+}
+
+/// Returns whether the files that the task's node has for its container are the latest. They are not if the slot has
+/// since run on another node, or with another value of the label.
+pub(crate) fn inherits_files(tables: &Tables, task: &Task) -> bool {
+    predecessor(tables, task).is_some_and(|last| last.node == task.node && task.shares_container_with(last))
+}
+
+/// Returns whether the next task of the task's slot would continue its container.
+pub(super) fn is_continued(service: &Service, task: &Task) -> bool {
+    let container = task.compose_container();
+    container.is_some() && container == service.slot_spec(task.slot).0.compose_container()
+}
+
+/// Returns whether a new task gets neither addresses nor a node yet, because an earlier one is about to release
+/// its own. The wait ends at the latest when the task is told to run.
+pub(super) fn awaits_predecessor(tables: &Tables, task: &Task) -> bool {
+    let stays_on_node = |last: &Task| last.node.and_then(|node| tables.node(node)).is_some_and(|it| accepts_tasks(it));
+    if task.desired != TaskState::Ready || task.compose_container().is_none() {
+        return false;
+    }
+    let tasks = tables.slot_tasks((task.service, Slot::of(task)));
+    tasks.iter().any(|earlier| is_stopping(tables, earlier) && stays_on_node(earlier))
+}
+
+/// Returns the task of a slot that must not be deleted yet, because its node would delete the container's files.
+pub(super) fn holder_of_files<'a>(service: &Service, tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
+    service.spec.compose_container()?;
+    let last = last_container(tasks)?;
+    let has_successor = tasks.iter().any(|task| is_live(task));
+    let is_scaled_away = last.desired == TaskState::Remove && !has_successor && !service.spec.is_stopped();
+    if is_scaled_away { None } else { Some(last) }
+}

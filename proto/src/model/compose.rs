@@ -1,0 +1,101 @@
+//! What the container label `shoal.compose.container` means for a task: it has the life cycle of a container of Docker
+//! Compose.
+//!
+//! A task runs once, whereas such a container is stopped and started many times. The tasks of a slot that have the same
+//! value of the label therefore continue one container: they have its host name, and one after the other its files.
+
+use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, SCHEDULE};
+
+use super::{Labels, SHORT_ID, STACK_LABEL, ServiceSpec, Task, TaskReason, TaskSpec, TaskStatus, container_id};
+
+/// The container label with the name of the Compose project.
+pub const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
+/// The container label with the service's name in its Compose file.
+pub const COMPOSE_SERVICE_LABEL: &str = "com.docker.compose.service";
+
+impl ServiceSpec {
+    /// Returns [`Task::compose_container`] for the tasks with this spec.
+    #[must_use]
+    pub fn compose_container(&self) -> Option<&str> {
+        compose_container(&self.task, &self.labels)
+    }
+}
+
+impl Task {
+    /// Returns whether a failing health check leaves the task running.
+    #[must_use]
+    pub fn has_compose_life_cycle(&self) -> bool {
+        self.spec.container.labels.contains_key(COMPOSE_CONTAINER)
+    }
+
+    /// Returns the label's value, if later tasks of the slot may continue this one's container.
+    #[must_use]
+    pub fn compose_container(&self) -> Option<&str> {
+        compose_container(&self.spec, &self.service_labels)
+    }
+
+    /// Returns whether both tasks stand for one container, and so must not run on one node at the same time.
+    #[must_use]
+    pub fn shares_container_with(&self, other: &Self) -> bool {
+        let is_same_slot = self.service == other.service && self.slot == other.slot;
+        is_same_slot && self.compose_container().is_some() && self.compose_container() == other.compose_container()
+    }
+
+    /// Returns an ID in the form of a container's that is the same for all tasks that continue one container.
+    #[must_use]
+    pub fn compose_container_id(&self) -> Option<String> {
+        let value = self.compose_container()?;
+        // The slots of a global service are its nodes.
+        let slot = match self.node {
+            Some(node) if self.slot == 0 => node.to_string(),
+            Some(_) | None => self.slot.to_string(),
+        };
+        Some(container_id(format_args!("{} {slot} {value}", self.service)))
+    }
+
+    /// Returns the host name that applies if the spec sets none.
+    #[must_use]
+    pub fn compose_hostname(&self) -> Option<String> {
+        let mut id = self.compose_container_id()?;
+        id.truncate(SHORT_ID);
+        Some(id)
+    }
+
+    /// Returns the number that Compose would give the container. A global service has one container on each host.
+    #[must_use]
+    pub fn compose_number(&self) -> u64 {
+        self.slot.max(1)
+    }
+
+    /// Returns Compose's name for the container, `PROJECT-SERVICE-NUMBER`. A stack gets no names of another project.
+    #[must_use]
+    pub fn compose_name(&self) -> Option<String> {
+        self.compose_container()?;
+        let project = self.spec.container.labels.get(COMPOSE_PROJECT_LABEL)?;
+        let service = self.spec.container.labels.get(COMPOSE_SERVICE_LABEL)?;
+        let is_own_project = self.service_labels.get(STACK_LABEL).is_none_or(|stack| stack == project);
+        is_own_project.then(|| format!("{project}-{service}-{}", self.compose_number()))
+    }
+}
+
+impl TaskStatus {
+    /// Returns whether the container runs although its health check has used up its retries.
+    #[must_use]
+    pub fn is_unhealthy(&self) -> bool {
+        self.stored_reason == Some(TaskReason::Unhealthy) && !self.state.is_terminal()
+    }
+
+    /// Returns whether a container with Compose's life cycle runs but is not ready. Its names and published ports lead
+    /// to it, but its routes do not.
+    #[must_use]
+    pub fn runs_unready(&self) -> bool {
+        matches!(self.stored_reason, Some(TaskReason::NotReady | TaskReason::Unhealthy)) && !self.state.is_terminal()
+    }
+}
+
+fn compose_container<'a>(spec: &'a TaskSpec, service_labels: &Labels) -> Option<&'a str> {
+    let value = spec.container.labels.get(COMPOSE_CONTAINER)?;
+    // A one-off job only copies its service's container labels, and the runs of a scheduled job may overlap.
+    let has_own_container = service_labels.contains_key(ONE_OFF_OF) || service_labels.contains_key(SCHEDULE);
+    if has_own_container { None } else { Some(value) }
+}

@@ -1,0 +1,82 @@
+//! The health of a task, and what it means for one with Compose's life cycle (`shoal.compose.container`).
+//!
+//! Any other task fails when it becomes unhealthy. This one keeps running, and gets connections whatever its health.
+//! Only its routes and the state `Running` wait for the health check. Its reports say why it is not ready.
+
+use shoal_proto::model::{Task, TaskReason, TaskState, TaskStatus};
+
+use crate::hooks::PostStart;
+use crate::task::{ContainerPhase, TaskMachine, UNHEALTHY};
+
+/// The new connections that a task may receive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Traffic {
+    None,
+    /// Those to its service's names, virtual IPs and published ports.
+    Direct,
+    /// Also the requests to its routes.
+    Routed,
+}
+
+impl TaskMachine {
+    pub(crate) fn has_compose_life_cycle(&self) -> bool {
+        self.task().is_some_and(Task::has_compose_life_cycle)
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        if !self.is_wanted() || self.interrupted {
+            Traffic::None
+        } else if self.is_healthy() && self.status.state == TaskState::Running {
+            Traffic::Routed
+        } else if self.unready_reason().is_some() {
+            Traffic::Direct
+        } else {
+            Traffic::None
+        }
+    }
+
+    pub(crate) fn became_healthy(&mut self) {
+        if let ContainerPhase::Running { healthy } = &mut self.container {
+            *healthy = true;
+            self.status.was_healthy = true;
+            self.failed_check = None;
+        }
+    }
+
+    pub(crate) fn became_unhealthy(&mut self, output: String) {
+        if !self.is_wanted() || !self.is_running() || self.interrupted {
+            return;
+        }
+        if self.has_compose_life_cycle() {
+            self.container = ContainerPhase::Running { healthy: false };
+            self.failed_check = Some(output);
+        } else {
+            self.fail_reason = Some(format!("{UNHEALTHY}: {output}"));
+        }
+    }
+
+    /// Returns why a running container with Compose's life cycle is not ready. There is no reason until its
+    /// `shoal.post-start` has ended, because only then does Compose count it as started.
+    pub(crate) fn unready_reason(&self) -> Option<TaskReason> {
+        if !self.is_running() || self.post_start != PostStart::Done {
+            None
+        } else if self.failed_check.is_some() {
+            Some(TaskReason::Unhealthy)
+        } else if self.status.state < TaskState::Running && self.has_compose_life_cycle() {
+            Some(TaskReason::NotReady)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the status for the managers.
+    pub(crate) fn reported_status(&self) -> TaskStatus {
+        let mut status = self.status.clone();
+        let Some(reason) = self.unready_reason() else { return status };
+        status.stored_reason = Some(reason);
+        if let Some(output) = &self.failed_check {
+            status.error = format!("unhealthy: {output}");
+        }
+        status
+    }
+}

@@ -1,0 +1,34 @@
+//! Makes a task with Compose's life cycle wait for the earlier tasks of its slot, whose files and addresses it gets.
+//!
+//! Invariant: of the tasks that share a container, at most one has a process or is about to get one.
+
+use shoal_proto::model::Task;
+
+use super::WorkerCore;
+use crate::Operation;
+use crate::step::Step;
+use crate::task::{ContainerPhase, TaskMachine};
+
+impl WorkerCore {
+    /// Returns whether the step would take something that an earlier task still has.
+    pub(super) fn awaits_handover(&self, machine: &TaskMachine, step: &Step) -> bool {
+        if !matches!(step, Step::Perform(Operation::CreateEndpoint | Operation::CreateContainer)) {
+            return false;
+        }
+        let Some(task) = machine.task().filter(|task| task.compose_container().is_some()) else { return false };
+        self.tasks.values().any(|other| holds_up(other, task))
+    }
+}
+
+fn holds_up(machine: &TaskMachine, successor: &Task) -> bool {
+    let Some(task) = machine.task() else { return false };
+    let is_same_slot = task.service == successor.service && task.slot == successor.slot;
+    if !is_same_slot || task.meta.created_at >= successor.meta.created_at {
+        return false;
+    }
+    // The managers give its addresses to the successor as soon as it has ended.
+    let holds_addresses = machine.is_finished() && machine.endpoint.is_some();
+    // A container that was only created has mounted the files too.
+    let holds_files = !machine.is_finished() || machine.container == ContainerPhase::Created;
+    holds_addresses || (holds_files && successor.shares_container_with(task))
+}
