@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::tests::{error_text, stack};
-use super::{Dialect, StackContext, ignored_tag, merged, parse, read, replaced_keys};
+use super::{Base, Dialect, StackContext, ignored_tag, merged, parse, read, replaced_keys};
 
 /// Returns a file with one service that has these keys.
 fn file(keys: &str) -> String {

@@ -8,6 +8,7 @@
 //! which [`service`], [`container`] and [`mounts`] convert to specs.
 //! [`paths`] makes relative paths absolute. For `shoal up`, [`meaning`] and [`one_host`] first rewrite the document.
 
+mod binds;
 mod build;
 mod container;
 mod container_file;
@@ -42,6 +43,7 @@ use shoal_api::types::{
 };
 use shoal_collections::{SortedMap, SortedSet};
 
+pub use binds::{DeclaredBind, add_mounts, declared_binds};
 pub use build::Build;
 use container_file::ContainerFile;
 pub use dotenv::parse_dotenv;
@@ -78,6 +80,8 @@ pub struct Stack {
     pub inactive_services: Vec<String>,
     /// The services that set the failure action `pause`, which a spec cannot tell from the default.
     pub fail_fast: Vec<String>,
+    /// In a project: the bind mounts of all services, also of those in `inactive_services`.
+    pub binds: Vec<DeclaredBind>,
     /// `shoal compose` releases it, so a new service without a restart policy may complete.
     pub has_compose_defaults: bool,
     /// The caller's environment, and the variables of `--env-file`.
@@ -126,6 +130,8 @@ pub enum DataSource {
 /// A service whose secret and config references have names but no IDs yet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StackService {
+    /// Its name in the file.
+    pub key: String,
     pub spec: ServiceSpec,
     /// Environment files, whose variables come before those in the spec.
     pub env_files: Vec<EnvFile>,

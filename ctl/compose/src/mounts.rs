@@ -32,7 +32,7 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
             if let Some(bind) = file.bind {
                 options.propagation = bind.propagation;
                 if scope.context.dialect == Dialect::Project {
-                    // Only a request: `stack::state` decides whether and where the path is created.
+                    // Only a request: the planner decides whether and where the path is created.
                     options.create_mountpoint = bind.create_host_path.unwrap_or(true);
                 } else if bind.create_host_path.is_some() {
                     ignore("create_host_path");
@@ -120,7 +120,7 @@ fn volume(
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTION,...]`. A source that looks like a path is a bind mount; any other is a volume name.
-fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&str)) -> Result<LongMount, String> {
+pub(super) fn parse_short_syntax(text: &str, dialect: Dialect, ignore: impl Fn(&str)) -> Result<LongMount, String> {
     let mut parts = text.splitn(3, ':');
     let (first, second) = (parts.next().unwrap_or_default(), parts.next());
     let (source, target) = second.map_or(("", first), |target| (first, target));

@@ -102,7 +102,7 @@ impl ServiceFile {
             ..ServiceSpec::default()
         };
         let pull = pull(&self.pull_policy, name, scope);
-        Ok(StackService { spec, env_files, pull, ..StackService::default() })
+        Ok(StackService { key: name.to_owned(), spec, env_files, pull, ..StackService::default() })
     }
 
     /// Builds a network attachment, with the service's name in the file as an alias.

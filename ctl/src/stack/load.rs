@@ -27,6 +27,9 @@ pub(crate) struct FileFlags {
     /// The services that the command names, whose profiles are active.
     #[arg(skip)]
     pub(super) services: Vec<String>,
+    /// The mounts that the command adds to those services. A relative path starts at the current directory.
+    #[arg(skip)]
+    pub(super) added_mounts: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -90,6 +93,12 @@ impl FileFlags {
         if dialect == Dialect::Project {
             compose::take(&mut document, "name");
         }
+        self.add_mounts(&mut document)?;
+        let binds = if dialect == Dialect::Project {
+            compose::declared_binds(&document, name, base(&directory))
+        } else {
+            Vec::new()
+        };
         let inactive = compose::select_profiles(&mut document, &profiles);
         if !inactive.is_empty() {
             note(&format!("Skipping services that need a --profile: {}", inactive.join(", ")));
@@ -109,7 +118,17 @@ impl FileFlags {
             reader.expansion.count(bytes).map_err(|source| self.error(source.into()))?;
         }
         let inactive_services = inactive.iter().map(|key| compose::service_name(name, key)).collect();
-        Ok((document, Stack { inactive_services, variables, ..stack }))
+        Ok((document, Stack { inactive_services, binds, variables, ..stack }))
+    }
+
+    fn add_mounts(&self, document: &mut Value) -> Result<(), Error> {
+        for key in &self.services {
+            if !self.added_mounts.is_empty() && document["services"].get(key).is_some() {
+                let current = std::env::current_dir().map_err(Error::file("open", Path::new(".")))?;
+                compose::add_mounts(document, key, &self.added_mounts, base(&current));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the base for relative paths: the first file's directory, or the current directory for standard input.

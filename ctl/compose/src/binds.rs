@@ -1,0 +1,83 @@
+//! Lists the bind mounts of all services, also of those in inactive profiles. Any of them may write to a path.
+//! Also adds the mounts that a command names.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use crate::container_file::MountFile;
+use crate::merge::merge_projects;
+use crate::mounts::parse_short_syntax;
+use crate::paths::{Base, make_absolute};
+use crate::scope::{Dialect, service_name};
+
+/// One bind mount in a project's files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclaredBind {
+    /// The service's full name.
+    pub service: String,
+    /// Absolute, but not normalized.
+    pub source: PathBuf,
+    pub target: String,
+    pub is_writable: bool,
+}
+
+/// Reads the merged files of the project `stack`. It skips a malformed mount, which [`crate::read`] reports once its
+/// service is active.
+#[must_use]
+pub fn declared_binds(document: &Value, stack: &str, base: Base<'_>) -> Vec<DeclaredBind> {
+    let mut binds = Vec::new();
+    for (key, service) in document["services"].as_object().into_iter().flatten() {
+        for entry in service["volumes"].as_array().into_iter().flatten() {
+            let mount = match serde_json::from_value(entry.clone()) {
+                Ok(MountFile::Long(mount)) => Some(*mount),
+                Ok(MountFile::Short(text)) => parse_short_syntax(&text, Dialect::Project, |_| {}).ok(),
+                Err(_) => None,
+            };
+            if let Some(mount) = mount.filter(|mount| mount.kind == "bind") {
+                binds.push(DeclaredBind {
+                    service: service_name(stack, key),
+                    source: base.resolve(&mount.source),
+                    target: mount.target,
+                    is_writable: !mount.read_only,
+                });
+            }
+        }
+    }
+    binds
+}
+
+/// Gives a service the mounts of `run --volume`, in place of its own at the same targets. A volume that the files do not
+/// declare is the one with exactly that name.
+pub fn add_mounts(document: &mut Value, service: &str, mounts: &[String], base: Base<'_>) {
+    let mut addition = json!({"services": {service: {"volumes": mounts}}});
+    make_absolute(&mut addition, base);
+    for (source, _) in mounts.iter().filter_map(|mount| mount.split_once(':')) {
+        let is_path = source.starts_with(['/', '.', '~']);
+        if !is_path && document["volumes"].get(source).is_none() {
+            addition["volumes"][source] = json!({"name": source});
+        }
+    }
+    *document = merge_projects(document.take(), addition);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn both_syntaxes_are_read_in_every_profile() {
+        let text = "services:
+  web: {volumes: ['./certs:/certs:ro', 'data:/data', '/only-a-target']}
+  certbot: {profiles: [tools], volumes: [{type: bind, source: ~/certs, target: /etc/certs}]}";
+        let base = Base { directory: Path::new("/p/shop"), home: Some(Path::new("/home/me")) };
+        let binds = declared_binds(&crate::parse(text).unwrap(), "shop", base);
+        let described: Vec<String> = binds
+            .iter()
+            .map(|bind| format!("{} {} {}", bind.service, bind.source.display(), bind.is_writable))
+            .collect();
+        assert_eq!(described, ["shop_web /p/shop/certs false", "shop_certbot /home/me/certs true"]);
+    }
+}
