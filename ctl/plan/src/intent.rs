@@ -33,6 +33,10 @@ pub struct Intent {
     pub meaning: Meaning,
     /// The services to release, with their dependencies. The others are neither changed nor pruned. `None` selects all.
     pub selected: Option<Names>,
+    /// The services that the command starts by other means than this release. They get the edits even if they have exited.
+    pub started: Names,
+    /// For `compose run`: the selected service that only lends its settings to a one-off task. See [`crate::one_off`].
+    pub one_off: Option<String>,
     pub recreate: Recreate,
     /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
     pub renewed: Names,

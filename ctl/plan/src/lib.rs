@@ -1,6 +1,49 @@
 //! Turns a project and the swarm's facts into a release. It does no I/O.
+//!
+//! A command gathers the [`SwarmFacts`], and then the answers to the [`Questions`] that they raise. [`Plan::new`] decides
+//! where each path of the project lives, or refuses. The command carries out the plan's transfers, with [`edits`] for the
+//! paths that the swarm already has. [`Plan::adapt`] then gives the release's services their mounts and labels.
+//!
+//! Invariant: a path names one directory, whichever services mount it. Data that the swarm holds for a path stays where
+//! it is, unless the user says otherwise.
 
+mod anonymous;
+mod copies;
+mod directory;
 pub mod down;
+mod facts;
+mod held_binds;
+mod homes;
+mod host_paths;
 mod intent;
+mod life_cycle;
+mod limits;
+mod mounts;
+mod notes;
+mod old_swarm;
+pub mod one_off;
+mod other_stacks;
+mod paths;
+mod plan;
+mod ports;
+mod refusal;
+pub mod select;
+mod sent_paths;
+mod sent_record;
+mod spec;
+mod transfers;
+mod uses;
 
+pub use copies::{CopyOnNode, CopyVolume, stack_of_copy};
+pub use directory::{Directory, normalize};
+pub use facts::{Disk, FileInfo, Found, HOMES_VERSION, Input, SwarmFacts};
 pub use intent::{Intent, Meaning, Names, Recreate};
+pub use life_cycle::let_complete;
+pub use old_swarm::{check_old_swarm, forbid_creation};
+pub use other_stacks::OtherCopy;
+pub use plan::{Plan, Questions};
+pub use ports::describe_homes;
+pub use refusal::Refusal;
+pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
+pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, SentRecord, Version};
+pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, TOP, Transfers};

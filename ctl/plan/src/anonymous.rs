@@ -1,0 +1,138 @@
+//! Gives each slot a named volume in place of an anonymous one, so that its data survives updates, as in Compose.
+//!
+//! The name depends on the service, the target and a generation. A new generation stands for a new anonymous volume.
+
+use std::path::{Path, PathBuf};
+
+use shoal_api::types::{Mount, MountType, ServiceSpec, UpdateOrder};
+use shoal_compose::{STACK_LABEL, StackService};
+use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
+
+use crate::directory::{name_for, normalize};
+use crate::facts::Input;
+use crate::intent::Meaning;
+use crate::spec::{container_mut, mounts, targets, volume_label};
+
+/// `written` is the service in the files. `of_image` has the image's `VOLUME` paths, if they are known. Returns notes for
+/// the user.
+pub(crate) fn name_volumes(
+    spec: &mut ServiceSpec,
+    written: &StackService,
+    of_image: Option<&Vec<String>>,
+    input: Input<'_>,
+) -> Vec<String> {
+    let deployed = input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
+    let deployed: Vec<&Mount> = deployed.filter(|mount| volume_label(mount, ANONYMOUS).is_some()).collect();
+    let deployed_targets: Vec<String> = deployed.iter().map(|mount| mount.target.clone()).collect();
+    // The tasks of these come and go in any slot and on any node, so they cannot wait for a volume.
+    if let Some(label) = [CANARY, AUTOSCALE].into_iter().find(|label| spec.labels.contains_key(*label)) {
+        let warn = |target| {
+            format!("WARNING: with {label}, each task of {} starts with an empty volume at {target}", spec.name)
+        };
+        return deployed_targets.iter().map(warn).collect();
+    }
+    // The file says that these hold nothing worth keeping, and a snapshot cannot skip a named volume.
+    let skipped: Vec<PathBuf> = label::entries(&spec.labels, SNAPSHOT_SKIP).into_iter().map(PathBuf::from).collect();
+    add_image_volumes(spec, of_image.unwrap_or(&deployed_targets), &skipped);
+    let service = spec.name.clone();
+    let mut notes = Vec::new();
+    let mut has_any = false;
+    for mount in &mut container_mut(spec).mounts {
+        let target = normalize(Path::new(&mount.target));
+        if !is_nameable(mount) || skipped.contains(&target) {
+            continue;
+        }
+        let current =
+            deployed.iter().find(|it| normalize(Path::new(&it.target)) == target).map(|it| it.source.as_str());
+        mount.source = volume_name(&service, &target, current, input, &mut notes);
+        let labels = &mut mount.volume_options.get_or_insert_default().labels;
+        labels.insert(ANONYMOUS.to_owned(), "true".to_owned());
+        labels.insert(STACK_LABEL.to_owned(), input.stack.name.clone());
+        has_any = true;
+    }
+    if has_any {
+        spec.labels.entry(WAIT_FOR_VOLUMES.to_owned()).or_insert("always".to_owned());
+        stop_first(spec, written);
+    }
+    notes
+}
+
+fn add_image_volumes(spec: &mut ServiceSpec, paths: &[String], skipped: &[PathBuf]) {
+    let mut taken = targets(spec);
+    taken.push(PathBuf::from("/"));
+    for path in paths {
+        let path = normalize(&Path::new("/").join(path));
+        if !taken.contains(&path) && !skipped.contains(&path) {
+            let target = path.display().to_string();
+            container_mut(spec).mounts.push(Mount { kind: Some(MountType::Volume), target, ..Mount::default() });
+            taken.push(path);
+        }
+    }
+}
+
+fn is_nameable(mount: &Mount) -> bool {
+    let is_anonymous = mount.kind == Some(MountType::Volume) && mount.source.is_empty();
+    let has_subpath = mount.volume_options.as_ref().is_some_and(|options| !options.subpath.is_empty());
+    is_anonymous && !mount.read_only && !has_subpath
+}
+
+/// Returns the template for the volumes' names. `current` is the one that the deployed service has.
+fn volume_name(
+    service: &str,
+    target: &Path,
+    current: Option<&str>,
+    input: Input<'_>,
+    notes: &mut Vec<String>,
+) -> String {
+    let is_renewed = input.intent.renewed.contains(service);
+    if let Some(current) = current
+        && !is_renewed
+    {
+        return current.to_owned();
+    }
+    let stem = name_for(&format!("{service}-"), &target.to_string_lossy(), "anonymous");
+    let known = input.swarm.volumes.iter().map(|record| record.name.as_str()).chain(current);
+    let latest = known.filter_map(|name| generation_of(name, &stem)).max();
+    // `shoal up` returns to the data that `down` has left, where Compose starts afresh.
+    let wants_new = is_renewed || input.intent.meaning == Meaning::Compose;
+    let generation = match latest {
+        Some(latest) if wants_new => {
+            let earlier = with_generation(&stem, latest);
+            notes.push(format!(
+                "{service} gets a new anonymous volume at {}; the earlier data stays in {earlier}-1",
+                target.display()
+            ));
+            latest.saturating_add(1)
+        }
+        Some(latest) => latest,
+        None => 0,
+    };
+    with_generation(&stem, generation) + "-{{.Task.Slot}}"
+}
+
+fn with_generation(stem: &str, generation: u32) -> String {
+    if generation == 0 { stem.to_owned() } else { format!("{stem}-g{generation}") }
+}
+
+fn generation_of(name: &str, stem: &str) -> Option<u32> {
+    let rest = name.strip_prefix(stem)?.strip_prefix('-')?;
+    match rest.strip_prefix('g') {
+        Some(numbered) => numbered.split_once('-')?.0.parse().ok(),
+        None => Some(0),
+    }
+}
+
+/// A task and its successor must not write to the volume at once, unless the file says so.
+pub(crate) fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
+    if written.has_order {
+        return;
+    }
+    if let Some(update) = &mut spec.update_config {
+        update.order = UpdateOrder::StopFirst;
+    }
+    if !written.has_rollback_order
+        && let Some(rollback) = &mut spec.rollback_config
+    {
+        rollback.order = UpdateOrder::StopFirst;
+    }
+}

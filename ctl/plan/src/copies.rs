@@ -1,0 +1,162 @@
+//! The volumes that hold copies of a project's paths.
+//!
+//! A stack normally has one, whose root stands for the project's directory, and which has only the mounted paths. A path
+//! gets a volume of its own if it is outside that directory, or if its services cannot run where the others do. Releases
+//! before format version 17 gave every path its own, and those volumes stay in use.
+
+use std::path::{Path, PathBuf};
+
+use shoal_api::types::{FileState, Mount, Timestamp};
+use shoal_syntax::label::FILL_FROM;
+
+use crate::directory::{Directory, name_for, normalize, overlap};
+use crate::facts::SwarmFacts;
+use crate::sent_record::SentRecord;
+use crate::spec::{mounts, volume_label};
+use crate::transfers::TOP;
+
+/// What follows the stack's name in the name of a copy's volume.
+const INFIX: &str = "_files-";
+
+/// A volume that stands for a local path.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CopyVolume {
+    /// The local path.
+    pub root: PathBuf,
+    pub name: String,
+    layout: Layout,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Layout {
+    /// The root is at [`TOP`], beside the record.
+    Recorded,
+    /// From before format version 17: a file, at [`TOP`].
+    OldFile,
+    /// From before format version 17: a directory, which is the volume's root.
+    OldDirectory,
+}
+
+/// What one node has of a copy.
+#[derive(Clone, Debug, Default)]
+pub struct CopyOnNode {
+    pub volume: String,
+    pub node_id: String,
+    /// Why the node could not be asked.
+    pub error: Option<String>,
+    /// When the volume was created.
+    pub created_at: Timestamp,
+    /// `None` if no release since format version 17 has sent files to it, or if the node could not be asked.
+    pub record: Option<SentRecord>,
+    /// The record's file. A change of the copy is conditional on it, so that two clients cannot interleave.
+    pub record_file: Option<FileState>,
+}
+
+/// Returns the stack that a volume with this name would be a copy for.
+#[must_use]
+pub fn stack_of_copy(volume: &str) -> Option<&str> {
+    volume.split_once(INFIX).map(|(stack, _)| stack)
+}
+
+impl CopyVolume {
+    pub(crate) fn new(directory: &Directory, root: &Path) -> Self {
+        let prefix = format!("{}{INFIX}", directory.stack);
+        let name = name_for(&prefix, &directory.relative(root).to_string_lossy(), "copy");
+        Self { root: root.to_owned(), name, layout: Layout::Recorded }
+    }
+
+    /// Returns the volumes that any release would have made for this root.
+    pub(crate) fn named_after(directory: &Directory, root: &Path) -> [Self; 3] {
+        let old = |kind, layout| Self { root: root.to_owned(), name: directory.name(root, kind), layout };
+        [old("file volume", Layout::OldFile), old("volume", Layout::OldDirectory), Self::new(directory, root)]
+    }
+
+    /// Returns the path in the volume for a local path at or below the root.
+    #[must_use]
+    pub fn inner_path(&self, local: &Path) -> PathBuf {
+        let mut inner = PathBuf::from(if self.layout == Layout::OldDirectory { "" } else { TOP });
+        inner.extend(local.strip_prefix(&self.root).unwrap_or(local));
+        inner
+    }
+
+    /// Like [`Self::inner_path`], for a path that comes from a Compose file, and is therefore text.
+    #[must_use]
+    pub fn key(&self, local: &Path) -> String {
+        self.inner_path(local).display().to_string()
+    }
+
+    /// Returns the local path for a path in the volume.
+    #[must_use]
+    pub fn local_path(&self, inner: &str) -> PathBuf {
+        let inner = Path::new(inner);
+        let below_root = inner.strip_prefix(self.inner_path(&self.root)).unwrap_or(inner);
+        normalize(&self.root.join(below_root))
+    }
+
+    /// A file that was missing at first was taken for a directory. An old volume of that kind cannot stand for the file.
+    pub(crate) fn can_hold_file(&self, path: &Path) -> bool {
+        self.layout != Layout::OldDirectory || self.root != path
+    }
+
+    pub(crate) fn is_old(&self) -> bool {
+        self.layout != Layout::Recorded
+    }
+
+    pub(crate) fn exists_in(&self, swarm: &SwarmFacts) -> bool {
+        swarm.volumes.iter().any(|record| record.name == self.name) || self.deployed_mounts(swarm).next().is_some()
+    }
+
+    /// Returns the IDs of the nodes on which services use the volume.
+    #[must_use]
+    pub fn nodes<'a>(&self, swarm: &'a SwarmFacts) -> Vec<&'a str> {
+        let records = swarm.volumes.iter().filter(|record| record.name == self.name);
+        let in_use = records.filter(|record| record.current && !record.node_removed);
+        let mut nodes: Vec<&str> = in_use.map(|record| record.node_id.as_str()).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
+
+    pub fn on_nodes<'a>(&self, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a CopyOnNode> {
+        swarm.copies.iter().filter(|copy| copy.volume == self.name)
+    }
+
+    pub(crate) fn record<'a>(&self, swarm: &'a SwarmFacts) -> Option<&'a SentRecord> {
+        self.on_nodes(swarm).find_map(|copy| copy.record.as_ref())
+    }
+
+    pub(crate) fn deployed_mounts<'a>(&self, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a Mount> {
+        swarm.services.iter().flat_map(|service| mounts(&service.spec)).filter(|mount| mount.source == self.name)
+    }
+
+    /// Returns the local path that a mount of this volume stands for.
+    pub(crate) fn mounted_path(&self, mount: &Mount) -> PathBuf {
+        self.local_path(mount.volume_options.as_ref().map_or("", |options| &options.subpath))
+    }
+
+    /// Returns the image from which the deployed services fill the volume if their node lacks it.
+    pub(crate) fn fill_image<'a>(&self, swarm: &'a SwarmFacts) -> Option<&'a String> {
+        self.deployed_mounts(swarm).find_map(|mount| volume_label(mount, FILL_FROM))
+    }
+
+    /// Returns the local paths for which the volume has data that a service may have written.
+    pub(crate) fn written_paths(&self, swarm: &SwarmFacts) -> Vec<PathBuf> {
+        let writable = self.deployed_mounts(swarm).filter(|mount| !mount.read_only);
+        let mut written: Vec<PathBuf> = writable.map(|mount| self.mounted_path(mount)).collect();
+        match self.record(swarm) {
+            Some(record) => {
+                let paths = record.paths.iter().filter(|(_, path)| path.is_written);
+                written.extend(paths.map(|(inner, _)| self.local_path(inner)));
+            }
+            // Nothing tells which parts of the volume have data.
+            None if self.is_old() || self.on_nodes(swarm).next().is_some() => written.push(self.root.clone()),
+            None => {}
+        }
+        written
+    }
+
+    /// Returns whether the volume is where the path's data is, or that of something below it.
+    pub(crate) fn holds(&self, path: &Path, swarm: &SwarmFacts) -> bool {
+        path.starts_with(&self.root) && self.written_paths(swarm).iter().any(|written| overlap(path, written))
+    }
+}

@@ -1,0 +1,175 @@
+//! What a plan is made from: the swarm's state, and the files of the client's machine.
+
+use std::path::{Path, PathBuf};
+
+use shoal_api::types::{Home, Node, NodeAvailability, NodeHostPaths, Service, ServiceSpec, Task, VolumeRecord};
+use shoal_compose::Stack;
+use shoal_syntax::label::ONE_OFF_OF;
+
+use crate::copies::CopyOnNode;
+use crate::intent::Intent;
+
+/// The first format version with homes, image mounts and shared namespaces.
+pub const HOMES_VERSION: u32 = 13;
+/// The first format version with Compose's life cycle, edits of a copy, and questions about host paths.
+const COMPOSE_VERSION: u32 = 17;
+
+/// Everything that a plan depends on.
+#[derive(Clone, Copy)]
+pub struct Input<'a> {
+    /// The whole project, even if only some services are selected.
+    pub stack: &'a Stack,
+    pub intent: &'a Intent,
+    pub swarm: &'a SwarmFacts,
+    pub disk: &'a dyn Disk,
+}
+
+impl std::fmt::Debug for Input<'_> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "Input({})", self.stack.name)
+    }
+}
+
+impl Input<'_> {
+    /// Returns whether the command releases this service's definition in the files.
+    pub(crate) fn is_selected(&self, service: &str) -> bool {
+        let is_active = self.stack.services.iter().any(|active| active.spec.name == service);
+        is_active && self.intent.selected.as_ref().is_none_or(|names| names.contains(service))
+    }
+}
+
+/// What the swarm has.
+#[derive(Clone, Debug, Default)]
+pub struct SwarmFacts {
+    /// The ID of the node whose files the client sees. `None` if it runs elsewhere.
+    pub client_node: Option<String>,
+    pub nodes: Vec<Node>,
+    /// The daemon that the client talks to, by its host name and format version.
+    pub daemon_name: String,
+    pub daemon_format: u32,
+    /// The stack's services and their tasks.
+    pub services: Vec<Service>,
+    pub tasks: Vec<Task>,
+    /// The stack's homes, also of removed services.
+    pub homes: Vec<Home>,
+    pub volumes: Vec<VolumeRecord>,
+    /// The host paths that the services of other stacks can write to. Only a client on a node needs them.
+    pub written_by_others: Vec<PathBuf>,
+    /// The answers to [`crate::Questions::copies`].
+    pub copies: Vec<CopyOnNode>,
+    /// The answers to [`crate::Questions::host_paths`]. Empty if the nodes were not asked.
+    pub host_paths: Vec<NodeHostPaths>,
+}
+
+impl SwarmFacts {
+    /// Returns the host names of the nodes that are older than a format version.
+    #[must_use]
+    pub fn nodes_before(&self, version: u32) -> Vec<&str> {
+        // A node that is still joining has not described itself.
+        let described = self.nodes.iter().map(|node| &node.description).filter(|it| !it.hostname.is_empty());
+        let mut old: Vec<&str> =
+            described.filter(|it| it.engine.format_version < version).map(|it| it.hostname.as_str()).collect();
+        if old.is_empty() && self.daemon_format < version {
+            old.push(&self.daemon_name);
+        }
+        old
+    }
+
+    /// Returns whether every node has Compose's life cycle, and can edit a copy.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.nodes_before(COMPOSE_VERSION).is_empty()
+    }
+
+    /// Says how to make [`Self::is_current`] true.
+    #[must_use]
+    pub fn upgrade_advice(&self) -> String {
+        format!("upgrade Shoal on {}", self.nodes_before(COMPOSE_VERSION).join(", "))
+    }
+
+    /// Returns the stack's services without its one-off jobs.
+    pub(crate) fn deployed_services(&self) -> impl Iterator<Item = &Service> {
+        self.services.iter().filter(|service| !service.spec.labels.contains_key(ONE_OFF_OF))
+    }
+
+    pub(crate) fn service(&self, name: &str) -> Option<&Service> {
+        self.services.iter().find(|service| service.spec.name == name)
+    }
+
+    pub(crate) fn deployed(&self, name: &str) -> Option<&ServiceSpec> {
+        self.service(name).map(|service| &service.spec)
+    }
+
+    /// Returns the ID of the node that is recorded as the service's home.
+    pub(crate) fn home_of(&self, service: &str) -> Option<&str> {
+        self.homes.iter().find(|home| home.service == service).map(|home| home.node_id.as_str())
+    }
+
+    /// Returns the client's node, unless it takes no tasks.
+    pub(crate) fn usable_client_node(&self) -> Option<&str> {
+        let is_drained = |id: &&str| {
+            self.nodes.iter().any(|node| node.id == *id && node.spec.availability == NodeAvailability::Drain)
+        };
+        self.client_node.as_deref().filter(|id| !is_drained(id))
+    }
+
+    #[must_use]
+    pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
+        self.nodes.iter().find(|node| node.id == id).map_or(id, |node| &node.description.hostname)
+    }
+}
+
+/// What the client finds at a path, following symlinks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    Nothing,
+    EmptyDirectory,
+    /// A directory that has only hidden entries, such as `.gitkeep`.
+    HiddenFiles,
+    /// A directory with other entries, or one that cannot be read.
+    Directory,
+    TextFile,
+    /// An empty or a binary file.
+    OtherFile,
+    Socket,
+}
+
+impl Found {
+    /// Returns whether this is how a checkout looks where version control ignores the data.
+    pub(crate) fn is_lacking(self) -> bool {
+        matches!(self, Self::Nothing | Self::EmptyDirectory | Self::HiddenFiles)
+    }
+
+    pub(crate) fn is_file(self) -> bool {
+        matches!(self, Self::TextFile | Self::OtherFile)
+    }
+}
+
+/// The metadata of a regular file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileInfo {
+    pub size: u64,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// The files of the client's machine. All paths are absolute and normalized.
+pub trait Disk {
+    fn find(&self, path: &Path) -> Found;
+
+    /// Returns `None` unless the path is a regular file.
+    fn file(&self, path: &Path) -> Option<FileInfo>;
+
+    /// Follows the symlinks in the part of the path that exists.
+    fn resolve(&self, path: &Path) -> PathBuf;
+
+    /// Returns why the path cannot be sent without the paths in `left_out`, if it cannot.
+    fn obstacle(&self, path: &Path, left_out: &[PathBuf]) -> Option<String>;
+
+    /// Identifies a directory on this machine. The result survives a rename, but a copy has another.
+    fn identity(&self, directory: &Path) -> Option<String>;
+
+    /// Returns a digest of the names, sizes and times of the files at and below the path.
+    fn fingerprint(&self, path: &Path) -> String;
+}

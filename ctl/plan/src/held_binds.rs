@@ -1,0 +1,179 @@
+//! The bind mounts in which earlier releases keep data, and the checkout that they came from.
+
+use std::cmp::Reverse;
+use std::path::{Component, Path, PathBuf};
+
+use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_syntax::label::HOME_PATHS_ON;
+
+use crate::directory::{Directory, normalize};
+use crate::facts::SwarmFacts;
+use crate::host_paths::found_paths;
+use crate::spec::{binds, has_home, refuses_home, source_path};
+
+#[derive(Debug)]
+pub(crate) struct HeldBind {
+    /// As the service spells it.
+    pub(crate) source: String,
+    pub(crate) path: PathBuf,
+    /// `None` if every node has it, or if no task has used it yet.
+    pub(crate) node: Option<String>,
+    pub(crate) is_writable: bool,
+    /// `up` chose to leave it on its node, and not to send it.
+    pub(crate) is_left_on_node: bool,
+    may_be_of_project: bool,
+    /// Zero if a service mounts it. Otherwise its place in a home's record, which has the latest paths first.
+    age: usize,
+}
+
+impl HeldBind {
+    pub(crate) fn is_mounted(&self) -> bool {
+        self.age == 0
+    }
+}
+
+/// The bind that has the data of a project's path.
+#[derive(Debug)]
+pub(crate) struct Holder<'a> {
+    /// Where the path is in the checkout that the bind came from.
+    pub(crate) place: PathBuf,
+    pub(crate) bind: &'a HeldBind,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HeldBinds {
+    binds: Vec<HeldBind>,
+    /// The other checkout from which the stack was released.
+    earlier_directory: Option<PathBuf>,
+}
+
+impl HeldBinds {
+    /// Collects the binds of the stack's services, and those that the managers still remember after `down`.
+    pub(crate) fn of(swarm: &SwarmFacts) -> Self {
+        let mut held = Vec::new();
+        for service in swarm.deployed_services() {
+            let spec = &service.spec;
+            let node = node_of(service, swarm);
+            held.extend(binds(spec).map(|mount| HeldBind {
+                source: mount.source.clone(),
+                path: source_path(mount),
+                node: node.clone(),
+                is_writable: !mount.read_only,
+                is_left_on_node: spec.labels.contains_key(HOME_PATHS_ON),
+                may_be_of_project: may_be_of_project(spec, &source_path(mount)),
+                age: 0,
+            }));
+        }
+        for home in &swarm.homes {
+            for (age, source) in (1..).zip(&home.paths) {
+                let path = normalize(Path::new(source));
+                if held.iter().any(|bind| bind.path == path && bind.is_writable) {
+                    continue;
+                }
+                held.push(HeldBind {
+                    source: source.clone(),
+                    node: Some(home.node_id.clone()),
+                    is_writable: true,
+                    is_left_on_node: true,
+                    may_be_of_project: swarm.deployed(&home.service).is_none_or(|spec| may_be_of_project(spec, &path)),
+                    age,
+                    path,
+                });
+            }
+        }
+        Self { binds: held, earlier_directory: None }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &HeldBind> {
+        self.binds.iter()
+    }
+
+    /// Looks for the other checkout from which the stack was released: the directory that explains the latest, and then
+    /// the most, of the binds that the files no longer name.
+    pub(crate) fn find_earlier_directory(
+        &mut self,
+        directory: &Directory,
+        paths: &SortedSet<&Path>,
+        host_paths: &[PathBuf],
+    ) {
+        let mut unexplained: SortedMap<&Path, usize> = SortedMap::new();
+        for bind in self.binds.iter().filter(|bind| bind.may_be_of_project) {
+            let is_named = paths.contains(bind.path.as_path()) || host_paths.contains(&bind.path);
+            if !is_named && !bind.path.starts_with(&directory.path) {
+                let age = unexplained.entry(&bind.path).or_insert(bind.age);
+                *age = bind.age.min(*age);
+            }
+        }
+        let relative: Vec<PathBuf> = paths.iter().map(|path| directory.relative(path)).collect();
+        let mut candidates = SortedSet::new();
+        for path in &relative {
+            candidates.extend(unexplained.keys().filter_map(|bound| directory_of(bound, path)));
+        }
+        let explanatory_power = |candidate: &&PathBuf| {
+            let places = relative.iter().map(|path| normalize(&candidate.join(path)));
+            let ages: Vec<usize> = places.filter_map(|place| unexplained.get(place.as_path()).copied()).collect();
+            (ages.iter().min().copied().map(Reverse), ages.len())
+        };
+        // The last maximum wins, so this prefers a directory to those below it.
+        self.earlier_directory = candidates.iter().rev().max_by_key(explanatory_power).cloned();
+    }
+
+    /// Finds the latest bind that `holds` the path, in this checkout or in the earlier one.
+    pub(crate) fn holder(
+        &self,
+        directory: &Directory,
+        path: &Path,
+        holds: fn(&Path, &HeldBind) -> bool,
+    ) -> Option<Holder<'_>> {
+        let earlier = self.earlier_directory.as_ref().map(|earlier| normalize(&earlier.join(directory.relative(path))));
+        let mut found = Vec::new();
+        for place in [path.to_owned()].into_iter().chain(earlier) {
+            let candidates = self.binds.iter().filter(|bind| bind.may_be_of_project || bind.path == place);
+            found.extend(
+                candidates.filter(|bind| holds(&place, bind)).map(|bind| Holder { place: place.clone(), bind }),
+            );
+        }
+        found.into_iter().min_by_key(|holder| (holder.bind.age, holder.bind.path != holder.place))
+    }
+
+    /// Returns the spelling that a service has for the path, because another would replace its tasks.
+    pub(crate) fn spelling(&self, path: &Path) -> String {
+        let held = self.binds.iter().find(|bind| bind.path == path);
+        held.map_or_else(|| path.display().to_string(), |bind| bind.source.clone())
+    }
+}
+
+/// Returns the project directory in which the `relative` path would be `bound`.
+fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
+    let tail: PathBuf = relative.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+    if !bound.ends_with(&tail) {
+        return None;
+    }
+    // The names that `..` climbs out of are unknown, and do not matter.
+    let unknown: PathBuf = relative.components().filter(|part| *part == Component::ParentDir).map(|_| "_").collect();
+    Some(bound.ancestors().nth(tail.iter().count())?.join(unknown))
+}
+
+/// A service with a home has `shoal.home.paths-on` if it binds the project's paths.
+fn may_be_of_project(spec: &ServiceSpec, path: &Path) -> bool {
+    let is_known_host_path = found_paths(spec).iter().any(|found| found == path);
+    !is_known_host_path && (spec.labels.contains_key(HOME_PATHS_ON) || !has_home(spec))
+}
+
+fn node_of(service: &Service, swarm: &SwarmFacts) -> Option<String> {
+    if refuses_home(&service.spec) {
+        return None;
+    }
+    let home = swarm.home_of(&service.spec.name).map(str::to_owned);
+    home.or_else(|| service.spec.labels.get(HOME_PATHS_ON).cloned()).or_else(|| last_node(&swarm.tasks, &service.id))
+}
+
+/// Returns the node on which a service that has no home last got as far as a container.
+fn last_node(tasks: &[Task], service: &str) -> Option<String> {
+    let has_run = |task: &&Task| {
+        let has_container = task.status.container_status.as_ref().is_some_and(|it| !it.container_id.is_empty());
+        task.service_id == service && has_container && task.status.state != TaskState::Rejected
+    };
+    tasks.iter().filter(has_run).max_by_key(|task| task.created_at).map(|task| task.node_id.clone())
+}

@@ -1,0 +1,60 @@
+//! Keeps a project on one node if a service reads Docker's socket, which lists only its own node's containers.
+
+use shoal_api::types::ServiceSpec;
+use shoal_collections::SortedSet;
+use shoal_syntax::label::{HOME, HOME_GROUP};
+
+use crate::facts::Input;
+use crate::intent::{Meaning, Names};
+use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
+
+/// The value of `shoal.home.group`.
+const GROUP: &str = "docker-socket";
+
+/// The services that run beside the reader of the socket.
+#[derive(Debug, Default)]
+pub(crate) struct SocketGroup {
+    members: Names,
+    pub(crate) warning: Option<String>,
+}
+
+impl SocketGroup {
+    pub(crate) fn new(input: Input<'_>) -> Self {
+        let swarm = input.swarm;
+        let specs = || input.stack.services.iter().map(|service| &service.spec);
+        // A reader that says where it runs was written for a swarm, and asks for services instead of containers.
+        let Some(reader) = specs().find(|spec| reads_socket(spec) && can_follow(spec)) else { return Self::default() };
+        let mut members: Names = specs().filter(|spec| can_follow(spec)).map(|spec| spec.name.clone()).collect();
+        let homes: SortedSet<&str> = members.iter().filter_map(|name| swarm.home_of(name)).collect();
+        let is_possible = input.intent.meaning == Meaning::Compose && swarm.is_current() && homes.len() <= 1;
+        if !is_possible {
+            members.clear();
+        }
+        let others = specs().filter(|spec| spec.name != reader.name && !members.contains(&spec.name));
+        let others: Vec<&str> = others.map(|spec| spec.name.as_str()).collect();
+        let may_be_apart = !others.is_empty() && swarm.nodes.len() > 1 && input.is_selected(&reader.name);
+        let warning = may_be_apart.then(|| {
+            format!(
+                "WARNING: {} reads Docker's socket, which lists only the containers of its own node, and {} may run on others",
+                reader.name,
+                others.join(", ")
+            )
+        });
+        Self { members, warning }
+    }
+
+    pub(crate) fn set_labels(&self, spec: &mut ServiceSpec) {
+        if self.members.contains(&spec.name) {
+            spec.labels.insert(HOME.to_owned(), "true".to_owned());
+            spec.labels.entry(HOME_GROUP.to_owned()).or_insert(GROUP.to_owned());
+        }
+    }
+}
+
+fn reads_socket(spec: &ServiceSpec) -> bool {
+    binds(spec).any(|mount| source_path(mount).file_name().is_some_and(|it| it == "docker.sock" || it == "shoal.sock"))
+}
+
+fn can_follow(spec: &ServiceSpec) -> bool {
+    !is_spread(spec) && !refuses_home(spec) && node_constraints(spec).is_empty()
+}

@@ -1,0 +1,208 @@
+//! Tells the kinds of a host's paths apart, and finds the node that has a service's host paths.
+
+use std::path::{Path, PathBuf};
+
+use shoal_api::types::{NodeHostPaths, ServiceSpec};
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_syntax::label::HOST_PATHS;
+
+use crate::facts::{Disk, Found, Input};
+use crate::held_binds::HeldBinds;
+use crate::refusal::Refusal;
+use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
+use crate::uses::Uses;
+
+/// Paths that every host has, with what is below them. A service that mounts one wants that of the host it runs on.
+const SYSTEM_PATHS: &str = "/proc /sys /boot /lib/modules /usr/lib/modules /usr/src /etc/localtime /etc/timezone \
+    /usr/share/zoneinfo /etc/machine-id /etc/hostname /etc/hosts /etc/resolv.conf /etc/os-release /etc/passwd /etc/group \
+    /etc/ssl/certs /etc/ca-certificates /usr/share/ca-certificates /etc/pki/ca-trust /usr/share/fonts /run/udev \
+    /dev/null /dev/zero /dev/random /dev/urandom /dev/log /dev/kmsg";
+
+pub(crate) fn is_system_path(path: &Path) -> bool {
+    path == Path::new("/")
+        || path == Path::new("/dev/shm")
+        || SYSTEM_PATHS.split(' ').any(|system| path.starts_with(system))
+}
+
+/// Judges by the name too, because the path may exist only on the nodes.
+pub(crate) fn is_socket_or_device(path: &Path, disk: &dyn Disk) -> bool {
+    let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
+    let is_named_as_socket = path.extension().is_some_and(|extension| extension == "sock" || extension == "socket");
+    is_device || is_named_as_socket || disk.find(path) == Found::Socket
+}
+
+/// Returns whether the path's loss would be one of data. A reboot empties the directories for temporary files.
+pub(crate) fn may_hold_data(path: &Path, disk: &dyn Disk) -> bool {
+    let is_in_temporary = ["/run", "/var/run", "/tmp", "/dev/shm"].into_iter().any(|base| path.starts_with(base));
+    // Desktops mount removable disks there.
+    let is_temporary = is_in_temporary && !path.starts_with("/run/media");
+    !is_system_path(path) && !is_socket_or_device(path, disk) && !is_temporary
+}
+
+/// Returns the host paths for which an earlier release has chosen the service's node.
+pub(crate) fn found_paths(spec: &ServiceSpec) -> Vec<PathBuf> {
+    spec.labels.get(HOST_PATHS).and_then(|label| serde_json::from_str(label).ok()).unwrap_or_default()
+}
+
+/// The node that has some of a service's host paths.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Location {
+    pub(crate) node: String,
+    pub(crate) paths: Vec<PathBuf>,
+}
+
+/// A mount of a host path whose node the stack has no record of.
+#[derive(Debug)]
+pub(crate) struct NewHostPath<'a> {
+    pub(crate) path: PathBuf,
+    is_writable: bool,
+    spec: &'a ServiceSpec,
+}
+
+/// Returns the mounts that the nodes must be asked about.
+pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<NewHostPath<'a>> {
+    let mut found = Vec::new();
+    for spec in input.stack.services.iter().map(|service| &service.spec) {
+        let runs_on_one_node = !is_spread(spec) && !refuses_home(spec);
+        if !input.is_selected(&spec.name) || !runs_on_one_node || input.swarm.nodes.len() < 2 {
+            continue;
+        }
+        let deployed: Vec<PathBuf> =
+            input.swarm.deployed(&spec.name).into_iter().flat_map(binds).map(source_path).collect();
+        for mount in binds(spec).filter(|mount| uses.path_of(mount).is_none() && !mount.source.contains("{{")) {
+            let path = source_path(mount);
+            let is_recorded = held.iter().any(|bind| bind.is_writable && path.starts_with(&bind.path));
+            let is_ordinary = !is_system_path(&path) && !is_socket_or_device(&path, input.disk);
+            if is_ordinary && !is_recorded && !deployed.contains(&path) {
+                found.push(NewHostPath { path, is_writable: !mount.read_only, spec });
+            }
+        }
+    }
+    found
+}
+
+/// Returns the node that each service must run on because of its new host paths.
+pub(crate) fn locate(
+    input: Input<'_>,
+    mounts: &[NewHostPath<'_>],
+) -> Result<SortedMap<String, Location>, Vec<Refusal>> {
+    let mut locations: SortedMap<String, Location> = SortedMap::new();
+    let mut refusals = Vec::new();
+    for mount in mounts {
+        let service = &mount.spec.name;
+        let chosen = locations.get(service).map(|location| location.node.as_str()).or(input.swarm.home_of(service));
+        match mount.find_node(input, chosen) {
+            Ok(Some(node)) => {
+                let location = locations.entry(service.clone()).or_insert(Location { node, paths: Vec::new() });
+                location.paths.push(mount.path.clone());
+            }
+            Ok(None) => {}
+            Err(refusal) => refusals.push(refusal),
+        }
+    }
+    if refusals.is_empty() { Ok(locations) } else { Err(refusals) }
+}
+
+/// Fails for each path in which the stack has written data on the client's node, and that is gone.
+pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<Refusal> {
+    let client = &input.swarm.client_node;
+    let is_held_here = |path: &Path| held.iter().any(|it| it.path == path && it.is_writable && it.node == *client);
+    let paths: SortedSet<&PathBuf> = uses.host_paths.iter().collect();
+    let is_gone = |path: &&PathBuf| {
+        may_hold_data(path, input.disk) && is_held_here(path) && input.disk.find(path) == Found::Nothing
+    };
+    if client.is_none() || input.intent.uses_checkout {
+        return Vec::new();
+    }
+    paths.into_iter().filter(is_gone).map(|path| Refusal::vanished(path)).collect()
+}
+
+impl NewHostPath<'_> {
+    /// Returns `None` if the path does not limit the choice. `chosen` is the node that the service needs for other data.
+    fn find_node(&self, input: Input<'_>, chosen: Option<&str>) -> Result<Option<String>, Refusal> {
+        let answers = &input.swarm.host_paths;
+        // The user has said where the service runs.
+        if !node_constraints(self.spec).is_empty() {
+            return Ok(None);
+        }
+        let holders = self.holders(answers);
+        let has = |node: &&str| holders.iter().any(|holder| holder.node_id == *node);
+        if holders.is_empty() {
+            return self.check_silent_nodes(input, chosen).map(|()| None);
+        }
+        if let Some(node) = chosen {
+            return if has(&node) { Ok(None) } else { self.refuse_unless_empty(input, &holders, Some(node)) };
+        }
+        if self.is_shared_by_all(answers) {
+            return Ok(None);
+        }
+        match holders[..] {
+            [only] => Ok(Some(only.node_id.clone())),
+            // As in Compose, the path means that of the client's own machine. The service prefers that node anyway.
+            _ if input.swarm.usable_client_node().as_ref().is_some_and(has) => Ok(None),
+            // A task that only reads is rejected by a node without the path, and tries another.
+            _ if !self.is_writable => Ok(None),
+            _ => self.refuse_unless_empty(input, &holders, None),
+        }
+    }
+
+    /// Returns the nodes that have data at the path, or else those that have an empty directory.
+    fn holders<'n>(&self, answers: &'n [NodeHostPaths]) -> Vec<&'n NodeHostPaths> {
+        let mut holders: Vec<_> = answers.iter().filter(|node| node.paths.contains_key(&self.key())).collect();
+        if holders.iter().any(|node| self.has_data_on(node)) {
+            holders.retain(|node| self.has_data_on(node));
+        }
+        holders
+    }
+
+    fn has_data_on(&self, node: &NodeHostPaths) -> bool {
+        node.paths.get(&self.key()).is_some_and(|found| !found.is_empty)
+    }
+
+    fn is_shared_by_all(&self, answers: &[NodeHostPaths]) -> bool {
+        let answered: Vec<_> = answers.iter().filter(|node| node.error.is_empty()).collect();
+        let identities: SortedSet<_> = answered.iter().map(|it| Some(&it.paths.get(&self.key())?.identity)).collect();
+        answered.len() > 1 && identities.len() == 1
+    }
+
+    fn key(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    /// A new directory on another node would hide the data of a node that has not answered.
+    fn check_silent_nodes(&self, input: Input<'_>, chosen: Option<&str>) -> Result<(), Refusal> {
+        let has_place = chosen.is_some() || input.swarm.usable_client_node().is_some();
+        let silent = input.swarm.host_paths.iter().find(|node| !node.error.is_empty());
+        match silent {
+            Some(node) if self.is_writable && !has_place && may_hold_data(&self.path, input.disk) => Err(Refusal::new(
+                format!("{} mounts {}, which may be on {}: {}", self.spec.name, self.key(), node.hostname, node.error),
+                "run the command again when that node is back, or choose a node with a constraint such as \
+                 node.hostname==NAME under deploy.placement.constraints",
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn refuse_unless_empty(
+        &self,
+        input: Input<'_>,
+        holders: &[&NodeHostPaths],
+        chosen: Option<&str>,
+    ) -> Result<Option<String>, Refusal> {
+        let has_data = holders.iter().any(|node| self.has_data_on(node)) && may_hold_data(&self.path, input.disk);
+        if !has_data {
+            return Ok(None);
+        }
+        let hosts: Vec<&str> = holders.iter().map(|node| node.hostname.as_str()).collect();
+        let mut problem =
+            format!("{} mounts {}, which has data on {}", self.spec.name, self.key(), hosts.join(" and on "));
+        let chosen = chosen.map(|node| input.swarm.hostname(node));
+        problem.extend(chosen.map(|home| format!(", but its other data is on {home}")));
+        let fix = format!(
+            "choose the node with a constraint such as node.hostname=={} under deploy.placement.constraints, and copy the \
+             data there if you need it",
+            chosen.unwrap_or(hosts[0])
+        );
+        Err(Refusal::new(problem, fix))
+    }
+}

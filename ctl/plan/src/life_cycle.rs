@@ -1,0 +1,171 @@
+//! Gives services Compose's life cycle, and decides when a container is kept, started or recreated.
+//!
+//! The label `shoal.compose.container` identifies a container. It is a digest of the service's definition, and a
+//! generation that rises whenever Compose would recreate the container.
+
+use shoal_api::types::{ReplicatedService, RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskState};
+use shoal_collections::SortedMap;
+use shoal_compose::{Stack, StackService};
+use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
+
+use crate::anonymous;
+use crate::directory::short_digest;
+use crate::facts::{Input, SwarmFacts};
+use crate::intent::{Intent, Meaning, Recreate};
+use crate::refusal::Refusal;
+use crate::spec::{container, container_mut, is_bind, source_path};
+
+impl Intent {
+    /// Applies `--scale` to the project.
+    ///
+    /// # Errors
+    /// Fails for a service that has no number of replicas.
+    pub fn apply_scale(&self, stack: &mut Stack) -> Result<(), Refusal> {
+        for StackService { key, spec, .. } in &mut stack.services {
+            let Some(&replicas) = self.scale.get(&spec.name) else { continue };
+            if let Some(job) = &mut spec.mode.replicated_job {
+                job.max_concurrent = Some(replicas);
+                job.total_completions = Some(replicas);
+            } else if spec.mode.replicated.is_some() {
+                spec.mode.replicated = Some(ReplicatedService { replicas: Some(replicas) });
+            } else {
+                return Err(Refusal::new(
+                    format!("service {key} is global, so it cannot be scaled"),
+                    "omit its --scale",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The value of `shoal.compose.container`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ContainerIdentity {
+    definition: String,
+    generation: u64,
+}
+
+impl ContainerIdentity {
+    pub(crate) fn of(spec: &ServiceSpec) -> Option<Self> {
+        let (definition, generation) = container(spec)?.labels.get(COMPOSE_CONTAINER)?.split_once('-')?;
+        Some(Self { definition: definition.to_owned(), generation: generation.parse().ok()? })
+    }
+}
+
+/// Returns whether a selected service stays as it is deployed, whatever the files say now.
+pub(crate) fn keeps_definition(input: Input<'_>, service: &str) -> bool {
+    let Some(deployed) = input.swarm.deployed(service) else { return false };
+    // Without an identity, nothing tells whether it has changed, and `run` must not restart a database needlessly.
+    let is_unknown_dependency = input.intent.one_off.is_some() && ContainerIdentity::of(deployed).is_none();
+    input.intent.recreate == Recreate::Never || is_unknown_dependency
+}
+
+/// Returns whether a container of the service has ended, and nothing is about to replace it.
+pub(crate) fn has_exited(service: &Service, swarm: &SwarmFacts) -> bool {
+    let mut newest: SortedMap<(u64, &str), &Task> = SortedMap::new();
+    for task in swarm.tasks.iter().filter(|task| task.service_id == service.id) {
+        let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+        let known = newest.entry((task.slot, node)).or_insert(task);
+        if task.created_at > known.created_at {
+            *known = task;
+        }
+    }
+    let has_ended_itself = |task: &&Task| {
+        let has_ended = matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected);
+        has_ended && task.desired_state != TaskState::Remove
+    };
+    !is_stopped(&service.spec) && newest.values().any(has_ended_itself)
+}
+
+fn is_stopped(spec: &ServiceSpec) -> bool {
+    spec.labels.get(STOPPED).is_some_and(|value| value == "true")
+}
+
+/// Sets the life cycle of a service of the files. `spec` has its image and variables, but still the files' mounts.
+pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Input<'_>) {
+    let deployed = input.swarm.deployed(&spec.name);
+    let earlier = deployed.and_then(ContainerIdentity::of);
+    let definition = definition_digest(spec);
+    let is_forced = matches!(&input.intent.recreate, Recreate::Forced(names) if names.contains(&spec.name));
+    let is_recreated = is_forced || input.intent.renewed.contains(&spec.name);
+    let kept = earlier.clone().filter(|earlier| earlier.definition == definition && !is_recreated);
+    let identity = match (kept, input.intent.meaning) {
+        // `shoal up` leaves a container of Compose alone until it has a reason to replace it.
+        (Some(kept), _) => kept,
+        (None, Meaning::Compose) if input.swarm.is_current() => {
+            ContainerIdentity { definition, generation: earlier.map_or(0, |it| it.generation.wrapping_add(1)) }
+        }
+        (None, meaning) => return let_complete(spec, written, deployed, meaning),
+    };
+    let labels = &mut container_mut(spec).labels;
+    labels.insert(COMPOSE_CONTAINER.to_owned(), format!("{}-{}", identity.definition, identity.generation));
+    labels.insert("com.docker.compose.project".to_owned(), input.stack.name.clone());
+    labels.insert("com.docker.compose.service".to_owned(), written.key.clone());
+    labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
+    spec.task_template.restart_policy.get_or_insert(restart_on(RestartCondition::None));
+    stop_first(spec, written);
+}
+
+/// Covers all that Compose would recreate the container for. The contents of mounted files are not part of that.
+fn definition_digest(spec: &ServiceSpec) -> String {
+    let mut task = spec.task_template.clone();
+    let mounts = task.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
+    for mount in mounts.filter(|mount| is_bind(mount)) {
+        mount.source = source_path(mount).display().to_string();
+    }
+    // They follow from the image, but not every way of pinning it reports the same ones.
+    task.placement.get_or_insert_default().platforms.clear();
+    short_digest(&serde_json::json!([task, spec.endpoint_spec]).to_string())
+}
+
+/// Lets a service without `restart` stay stopped after it succeeds, if it came from `shoal compose`. `shoal up` restarts
+/// its own.
+pub fn let_complete(spec: &mut ServiceSpec, written: &StackService, deployed: Option<&ServiceSpec>, meaning: Meaning) {
+    let may_complete = match deployed.map(|deployed| (deployed, &deployed.task_template.restart_policy)) {
+        Some((deployed, Some(policy))) => {
+            let is_of_compose = meaning == Meaning::Compose || ContainerIdentity::of(deployed).is_some();
+            is_of_compose || policy.condition == RestartCondition::OnFailure
+        }
+        // A change would replace the tasks.
+        Some((_, None)) => false,
+        None => meaning == Meaning::Compose,
+    };
+    if written.lacks_restart && may_complete {
+        spec.task_template.restart_policy.get_or_insert(restart_on(RestartCondition::OnFailure));
+    }
+}
+
+fn restart_on(condition: RestartCondition) -> RestartPolicy {
+    RestartPolicy { condition, ..RestartPolicy::default() }
+}
+
+/// Compose stops a container before it starts the next. A route is Shoal's own feature, and is served without a gap.
+fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
+    let has_route = [ROUTE, CANARY].iter().any(|label| spec.labels.contains_key(*label));
+    if !has_route {
+        anonymous::stop_first(spec, written);
+    }
+}
+
+/// Starts a selected service, or leaves it stopped. Returns whether its tasks must be replaced even if it is unchanged.
+pub(crate) fn start(spec: &mut ServiceSpec, input: Input<'_>) -> bool {
+    let Some(deployed) = input.swarm.service(&spec.name) else {
+        if input.intent.leaves_stopped {
+            spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+        }
+        return false;
+    };
+    let is_recreated = ContainerIdentity::of(spec) != ContainerIdentity::of(&deployed.spec);
+    if input.intent.leaves_stopped {
+        if is_recreated || is_stopped(&deployed.spec) {
+            spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+        }
+        return false;
+    }
+    let is_forced = matches!(&input.intent.recreate, Recreate::Forced(names) if names.contains(&spec.name));
+    // Compose starts every container that has exited, including one that runs a single command.
+    let has_compose_life_cycle = input.intent.meaning == Meaning::Compose && ContainerIdentity::of(spec).is_some();
+    let is_down = has_exited(deployed, input.swarm) || is_stopped(&deployed.spec);
+    is_forced || (has_compose_life_cycle && is_down)
+}

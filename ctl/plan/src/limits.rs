@@ -1,0 +1,13 @@
+//! The bounds of a plan, each with its reason.
+
+/// The size of a project's file that travels as a config or a secret. A larger one becomes an image, because the managers
+/// hold every version that a revision uses in memory.
+pub(crate) const INLINE_FILE_BYTES_MAX: u64 = 128 << 10;
+/// The total size of those files: a quarter of a release, which leaves room for base64, the specs and other secrets.
+pub(crate) const INLINE_FILES_BYTES_MAX: u64 = 1 << 20;
+/// Their number: half of the secrets and configs that a task can have.
+pub(crate) const INLINE_FILES_MAX: usize = 128;
+/// The length of a secret's or config's name that the managers accept.
+pub(crate) const SECRET_OR_CONFIG_NAME_LENGTH_MAX: usize = 64;
+/// The files that a message names. It counts the rest.
+pub(crate) const FILES_NAMED_MAX: usize = 10;

@@ -1,0 +1,50 @@
+//! Tells the user what becomes of each path.
+
+use std::path::Path;
+
+use crate::directory::Directory;
+use crate::facts::{Found, Input};
+use crate::paths::{BindReason, ImmutableReason, Storage};
+use crate::uses::Uses;
+
+/// The start of a line that is printed even with `--quiet`.
+pub(crate) const WARNING: &str = "WARNING: ";
+
+pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: &Storage) -> String {
+    let swarm = input.swarm;
+    let name = Directory::of(input.stack).relative(path).display().to_string();
+    match storage {
+        Storage::Immutable { reason: ImmutableReason::CannotBeShared, .. } => {
+            let cause = if swarm.is_current() {
+                "its services cannot all run on one node that has it".to_owned()
+            } else {
+                format!("some nodes are too old to share it: {}", swarm.upgrade_advice())
+            };
+            let effect = if uses.is_written(path) { "is read-only" } else { "changes only with the next release" };
+            format!("{WARNING}{name} is sent with the release and {effect}, because {cause}")
+        }
+        Storage::Immutable { left_out, .. } if !left_out.is_empty() => {
+            format!("{name} is sent with the release, without the writable paths in it")
+        }
+        Storage::Immutable { .. } if input.disk.find(path) == Found::Nothing => {
+            format!("{name} does not exist, so an empty directory is mounted")
+        }
+        Storage::Immutable { .. } => format!("{name} is sent with the release"),
+        Storage::Bind { source, node, reason } => {
+            let node = node.as_ref().map_or("its node", |id| swarm.hostname(id));
+            match reason {
+                BindReason::Here => format!("{name} stays on {node}, at {source}"),
+                BindReason::Kept => format!(
+                    "{WARNING}{name} stays on {node}, at {source}, as in the earlier release; the path here is not used"
+                ),
+                BindReason::Unsendable(obstacle) => format!("{name} stays on {node} and is not sent: {obstacle}"),
+            }
+        }
+        Storage::Copy(volume) if !swarm.is_current() && volume.exists_in(swarm) => format!(
+            "{WARNING}{name} stays in the volume {}, and edits here are not sent until you {}",
+            volume.name,
+            swarm.upgrade_advice()
+        ),
+        Storage::Copy(volume) => format!("{name} is copied to the volume {}", volume.name),
+    }
+}

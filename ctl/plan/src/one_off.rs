@@ -1,0 +1,183 @@
+//! Plans `shoal compose run`, whose task must have the mounts that the given files name.
+//!
+//! A one-off task takes its settings from a service. The project therefore gets a *template*: a stopped service with a
+//! name of its own and the files' definition. If the deployed service turns out to have the same mounts and settings, the
+//! task uses that one, and the template is not released.
+
+use std::path::Path;
+
+use shoal_api::types::{
+    ContainerSpec, Mount, MountType, NetworkResource, OneOffSpec, ReleaseRequest, ReplicatedService, ServiceMode,
+    ServiceSpec,
+};
+use shoal_collections::SortedSet;
+use shoal_compose::{IMAGE_LABEL, STACK_LABEL, Stack, variable_name};
+use shoal_syntax::label::{ANONYMOUS, DEPENDS_ON, HOME, PREFIX, STOPPED};
+
+use crate::directory::normalize;
+use crate::facts::{Input, SwarmFacts};
+use crate::life_cycle::{ContainerIdentity, keeps_definition};
+use crate::paths::{Decisions, Storage};
+use crate::refusal::Refusal;
+use crate::spec::{container, is_bind, mounts, source_path, volume_label};
+use crate::uses::Uses;
+
+/// The longest name of a service.
+const NAME_LENGTH_MAX: usize = 63;
+
+/// Adds the template for a service, and returns its name. `suffix` makes that name unique.
+pub fn add_template(stack: &mut Stack, service: &str, suffix: &str) -> Option<String> {
+    let mut template = stack.services.iter().find(|it| it.spec.name == service)?.clone();
+    template.pre_start.clear();
+    template.is_implied_job = false;
+    let spec = &mut template.spec;
+    let ending = format!("-run-{suffix}");
+    spec.name = service.chars().take(NAME_LENGTH_MAX - ending.len()).chain(ending.chars()).collect();
+    spec.mode = ServiceMode { replicated: Some(ReplicatedService { replicas: Some(1) }), ..ServiceMode::default() };
+    // It must not take the service's ports, names, routes or backups.
+    spec.endpoint_spec = None;
+    spec.task_template.networks.iter_mut().for_each(|network| network.aliases.clear());
+    spec.labels.retain(|key, _| [STACK_LABEL, IMAGE_LABEL, DEPENDS_ON, HOME].contains(&key.as_str()));
+    spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+    let name = spec.name.clone();
+    stack.services.push(template);
+    Some(name)
+}
+
+/// The service whose settings a one-off task takes, and how the task differs from it.
+#[derive(Debug)]
+pub struct Parent {
+    pub service: String,
+    pub differences: OneOffSpec,
+}
+
+/// Chooses between the template and the deployed `service`, and removes from the request what need not be released.
+/// `networks` are those of the stack.
+pub fn choose_parent(
+    request: &mut ReleaseRequest,
+    template: &str,
+    service: &str,
+    swarm: &SwarmFacts,
+    networks: &[NetworkResource],
+) -> Parent {
+    let released = |name: &str| request.services.iter().map(|it| &it.spec).find(|spec| spec.name == name);
+    let wanted = released(template).cloned().unwrap_or_default();
+    let deployed = released(service).or(swarm.deployed(service));
+    // Only the template's `depends_on` makes the release wait for the conditions.
+    let starts_dependency =
+        request.services.iter().any(|it| it.spec.name != template && is_started(&it.spec, request, swarm));
+    let is_usable = |deployed: &&ServiceSpec| {
+        // Older managers would give the task the service's own anonymous volumes.
+        let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
+        has_fresh_volumes && !starts_dependency && Settings::of(deployed, networks) == Settings::of(&wanted, networks)
+    };
+    let Some(deployed) = deployed.filter(is_usable) else {
+        return Parent { service: template.to_owned(), differences: OneOffSpec::default() };
+    };
+    let mut differences = differences(container(deployed), container(&wanted).cloned().unwrap_or_default());
+    differences.fresh_volumes = mounts(deployed).any(stands_for_anonymous);
+    request.services.retain(|it| it.spec.name != template);
+    Parent { service: service.to_owned(), differences }
+}
+
+fn is_started(spec: &ServiceSpec, request: &ReleaseRequest, swarm: &SwarmFacts) -> bool {
+    let Some(deployed) = swarm.deployed(&spec.name) else { return true };
+    let is_recreated = ContainerIdentity::of(spec) != ContainerIdentity::of(deployed);
+    let was_stopped = deployed.labels.contains_key(STOPPED) && !spec.labels.contains_key(STOPPED);
+    is_recreated || was_stopped || request.options.recreate.contains(&spec.name)
+}
+
+/// What a one-off task cannot change about its service, in a form that survives the swarm's normalization.
+#[derive(Debug, PartialEq, Eq)]
+struct Settings {
+    mounts: SortedSet<String>,
+    files: SortedSet<String>,
+    networks: SortedSet<String>,
+    /// A task can add and override variables, but not remove one.
+    variables: SortedSet<String>,
+    others: String,
+}
+
+impl Settings {
+    fn of(spec: &ServiceSpec, known: &[NetworkResource]) -> Self {
+        let container = container(spec).cloned().unwrap_or_default();
+        let describe = |mount: &Mount| {
+            let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+            format!("{:?} {} {subpath} {} {}", mount.kind, mount.source, mount.target, mount.read_only)
+        };
+        let is_anonymous = |mount: &Mount| {
+            stands_for_anonymous(mount) || (mount.kind == Some(MountType::Volume) && mount.source.is_empty())
+        };
+        let secrets = container.secrets.iter().map(|it| (&it.secret_name, it.file.as_ref().map(|file| &file.name)));
+        let configs = container.configs.iter().map(|it| (&it.config_name, it.file.as_ref().map(|file| &file.name)));
+        // The swarm has a network's ID in place of its name. That of an external one is not known here.
+        let own_network = |target: &String| known.iter().find(|it| it.id == *target || it.name == *target);
+        let networks = &spec.task_template.networks;
+        let is_setting = |key: &&String| key.starts_with(PREFIX) && !key.starts_with("shoal.compose.");
+        let labels: Vec<_> = container.labels.iter().filter(|(key, _)| is_setting(key)).collect();
+        let ContainerSpec { hosts, read_only, capability_add, capability_drop, sysctls, hostname, .. } = &container;
+        Self {
+            mounts: container.mounts.iter().filter(|mount| !is_anonymous(mount)).map(describe).collect(),
+            files: secrets.chain(configs).map(|file| format!("{file:?}")).collect(),
+            networks: networks.iter().filter_map(|it| own_network(&it.target)).map(|it| it.name.clone()).collect(),
+            variables: container.env.iter().map(|entry| variable_name(entry).to_owned()).collect(),
+            others: format!(
+                "{} {labels:?} {hosts:?} {read_only} {capability_add:?} {capability_drop:?} {sysctls:?} {hostname}",
+                networks.len()
+            ),
+        }
+    }
+}
+
+fn differences(deployed: Option<&ContainerSpec>, wanted: ContainerSpec) -> OneOffSpec {
+    let ContainerSpec { image, command, args, user, dir, mut env, .. } = wanted;
+    env.retain(|entry| deployed.is_none_or(|deployed| !deployed.env.contains(entry)));
+    let mut spec = OneOffSpec { image, command, args, user, dir, env, ..OneOffSpec::default() };
+    // Another image also drops the service's entrypoint.
+    if deployed.is_some_and(|deployed| spec.image == deployed.image && spec.command == deployed.command) {
+        spec.image.clear();
+        spec.command.clear();
+    }
+    spec
+}
+
+fn stands_for_anonymous(mount: &Mount) -> bool {
+    volume_label(mount, ANONYMOUS).is_some()
+}
+
+fn has_same_target(one: &Mount, other: &Mount) -> bool {
+    normalize(Path::new(&one.target)) == normalize(Path::new(&other.target))
+}
+
+/// Refuses a run whose dependency is left as it is deployed, but writes to other data than the files name.
+pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions) -> Vec<Refusal> {
+    let mut refusals = Vec::new();
+    for service in &input.stack.services {
+        let name = &service.spec.name;
+        let is_left = input.intent.one_off.is_some() && input.is_selected(name) && keeps_definition(input, name);
+        let Some(deployed) = input.swarm.deployed(name).filter(|_| is_left) else { continue };
+        for used in mounts(deployed).filter(|mount| !mount.read_only && !mount.source.is_empty()) {
+            let Some(named) = mounts(&service.spec).find(|named| has_same_target(named, used)) else { continue };
+            if !names_same_data(named, used, uses, decisions) {
+                refusals.push(Refusal::new(
+                    format!("service {} has other data at {} than these files name", service.key, used.target),
+                    "run `shoal compose up --detach` with the same files first, or use another --project-name",
+                ));
+            }
+        }
+    }
+    refusals
+}
+
+fn names_same_data(named: &Mount, used: &Mount, uses: &Uses<'_>, decisions: &Decisions) -> bool {
+    if !is_bind(named) {
+        let is_anonymous = named.kind == Some(MountType::Volume) && named.source.is_empty();
+        return named.source == used.source || (is_anonymous && stands_for_anonymous(used));
+    }
+    match uses.path_of(named).and_then(|path| decisions.get_key_value(path)) {
+        Some((path, Storage::Copy(volume))) => volume.name == used.source && volume.mounted_path(used) == *path,
+        Some((_, Storage::Bind { source, .. })) => normalize(Path::new(source)) == source_path(used),
+        Some((_, Storage::Immutable { .. })) => false,
+        None => source_path(named) == source_path(used),
+    }
+}

@@ -1,0 +1,45 @@
+//! Notices when a local path that a stack is about to copy already has a copy in another stack.
+//!
+//! That happens after a project is renamed, and when one project mounts another's data. In Compose, both would see the
+//! same directory. Here, the local one lacks what the other stack's services have written.
+
+use std::path::Path;
+
+use crate::directory::{Directory, overlap};
+use crate::facts::Input;
+use crate::intent::Meaning;
+use crate::refusal::Refusal;
+use crate::sent_record::SentRecord;
+use crate::transfers::origin_below;
+
+/// The record of another stack's copy.
+#[derive(Clone, Debug)]
+pub struct OtherCopy {
+    pub stack: String,
+    pub record: SentRecord,
+}
+
+/// Checks one path that this stack has no copy of yet. Returns a warning, if there is one.
+pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<Option<String>, Refusal> {
+    let origins: Vec<String> = path.ancestors().filter_map(|base| origin_below(input, base, path)).collect();
+    let is_same = |origin: &str| !origin.is_empty() && origins.iter().any(|own| overlap(own.as_ref(), origin.as_ref()));
+    let has_written = |other: &&OtherCopy| other.record.paths.values().any(|it| it.is_written && is_same(&it.origin));
+    let Some(OtherCopy { stack: other, .. }) = others.iter().find(has_written) else { return Ok(None) };
+    if input.intent.uses_checkout {
+        return Ok(None);
+    }
+    let directory = Directory::of(input.stack);
+    let relative = directory.relative(path).display().to_string();
+    let problem = format!("stack {other} has its own copy of {relative}, and its services may have written to it");
+    // One checkout may serve for staging and production, to which `shoal up` has always given separate data.
+    if input.intent.meaning == Meaning::Swarm && path.starts_with(&directory.path) {
+        return Ok(Some(format!("WARNING: {problem}; stack {} starts with the files here", directory.stack)));
+    }
+    Err(Refusal::new(
+        problem,
+        format!(
+            "to bring that data here, run `shoal compose -p {other} fetch {relative}` in its project; to start a separate \
+             copy from the files here, add --use-checkout"
+        ),
+    ))
+}

@@ -1,0 +1,272 @@
+//! Decides where each path of the project lives.
+//!
+//! A path that the swarm already has data for stays where it is. Otherwise, a path in the project's directory that no
+//! service can write to becomes an immutable copy. Any other is the real path if the client runs on a node, and a part of
+//! the stack's copy if it runs elsewhere.
+
+mod checkouts;
+mod placement;
+
+use std::path::{Path, PathBuf};
+
+use shoal_collections::{SortedMap, SortedSet};
+
+use self::checkouts::Verdict;
+use self::placement::Placement;
+use crate::copies::CopyVolume;
+use crate::directory::{Directory, normalize, overlap};
+use crate::facts::{Found, Input};
+use crate::held_binds::{HeldBinds, Holder};
+use crate::refusal::Refusal;
+use crate::sent_paths::sent_paths;
+use crate::uses::Uses;
+
+/// Where a path lives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Storage {
+    /// It is sent by content with each release, and mounted read-only.
+    Immutable {
+        /// The paths below it that live elsewhere, and are mounted over it.
+        left_out: Vec<PathBuf>,
+        reason: ImmutableReason,
+    },
+    Bind {
+        source: String,
+        /// `None` if every node has it.
+        node: Option<String>,
+        reason: BindReason,
+    },
+    /// It is a part of this volume, which gets the checkout's edits.
+    Copy(CopyVolume),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ImmutableReason {
+    NobodyWrites,
+    /// The services that mount it cannot all run on one node, or some node is too old to take edits.
+    CannotBeShared,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum BindReason {
+    /// It is this checkout's own path.
+    Here,
+    /// An earlier release used another node or checkout.
+    Kept,
+    /// It would be an immutable copy but for this obstacle.
+    Unsendable(String),
+}
+
+/// By path, so a directory comes before what it contains.
+pub(crate) type Decisions = SortedMap<PathBuf, Storage>;
+
+/// Decides for every path. A problem with a path is a refusal only if the command mounts that path.
+pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Result<Decisions, Vec<Refusal>> {
+    let directory = Directory::of(input.stack);
+    let mut deployed_as_immutable = SortedSet::new();
+    for service in input.swarm.deployed_services() {
+        let sent = sent_paths(input, &service.spec).into_values();
+        deployed_as_immutable.extend(sent.map(|sent| normalize(&directory.path.join(sent.path))));
+    }
+    let mut decider = Decider { input, uses, held, directory, deployed_as_immutable, decisions: Decisions::new() };
+    let mut problems = Vec::new();
+    let mut immutable = Vec::new();
+    for path in uses.paths() {
+        match decider.choose(path) {
+            Ok(Storage::Immutable { reason, .. }) => immutable.push((path, reason)),
+            Ok(storage) => decider.decisions.extend([(path.to_owned(), storage)]),
+            Err(refusal) => problems.push((path, refusal)),
+        }
+    }
+    // These come last, because they leave out the paths below them that live elsewhere.
+    for (path, reason) in immutable {
+        match decider.complete_immutable(path, reason) {
+            Ok(storage) => decider.decisions.extend([(path.to_owned(), storage)]),
+            Err(refusal) => problems.push((path, refusal)),
+        }
+    }
+    problems.retain(|(path, _)| uses.all.iter().any(|it| it.is_released && path.starts_with(&it.path)));
+    if problems.is_empty() { Ok(decider.decisions) } else { Err(problems.into_iter().map(|(_, it)| it).collect()) }
+}
+
+/// Returns whether the path has data of services, which a directory above it must show too.
+pub(crate) fn has_state(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool {
+    match storage {
+        Storage::Immutable { .. } => false,
+        Storage::Bind { reason, .. } => *reason == BindReason::Kept || uses.is_written(path),
+        Storage::Copy(_) => true,
+    }
+}
+
+struct Decider<'a> {
+    input: Input<'a>,
+    uses: &'a Uses<'a>,
+    held: &'a HeldBinds,
+    directory: Directory,
+    deployed_as_immutable: SortedSet<PathBuf>,
+    decisions: Decisions,
+}
+
+impl Decider<'_> {
+    fn choose(&self, path: &Path) -> Result<Storage, Refusal> {
+        if self.uses.is_written(path) { self.choose_for_written(path) } else { self.choose_for_read_only(path) }
+    }
+
+    fn choose_for_written(&self, path: &Path) -> Result<Storage, Refusal> {
+        let copy = self.held_copy(path);
+        // A bind that only a home's record remembers is older than the copy.
+        if let Some(holder) = self.written_bind(path)
+            && (holder.bind.is_mounted() || copy.is_none())
+        {
+            return match checkouts::judge_written(self.input, path, &holder)? {
+                Verdict::ThisCheckout => self.bind_here(path),
+                Verdict::EarlierPlace => Ok(self.kept_bind(&holder.place, holder.bind.node.clone())),
+            };
+        }
+        if let Some(copy) = copy {
+            return Ok(Storage::Copy(copy));
+        }
+        match path.ancestors().find_map(|parent| self.decisions.get_key_value(parent)) {
+            Some((parent, Storage::Bind { source, node, reason: BindReason::Kept })) => {
+                let place = Path::new(source).join(path.strip_prefix(parent).unwrap_or(path));
+                return Ok(self.kept_bind(&normalize(&place), node.clone()));
+            }
+            Some((_, Storage::Bind { .. })) => return self.bind_here(path),
+            Some((_, Storage::Copy(volume))) => return Ok(Storage::Copy(volume.clone())),
+            Some((_, Storage::Immutable { .. })) | None => {}
+        }
+        let placement = self.placement(path);
+        if placement.fits_client_node() {
+            return self.bind_here(path);
+        }
+        // A text file is usually a configuration whose mount merely lacks `:ro`. Edits matter more to it than writes.
+        if self.input.disk.find(path) == Found::TextFile && !placement.can_share_copy() {
+            return Ok(immutable(ImmutableReason::CannotBeShared));
+        }
+        self.new_copy(path)
+    }
+
+    fn choose_for_read_only(&self, path: &Path) -> Result<Storage, Refusal> {
+        // What services wrote earlier is still the path's data, unless the user has since released it as immutable.
+        let is_settled = self.deployed_as_immutable.contains(path);
+        if let Some(holder) = self.held.holder(&self.directory, path, |place, bind| place == bind.path)
+            && !is_settled
+            && checkouts::judge_read_only(self.input, path, &holder) == Verdict::EarlierPlace
+        {
+            return Ok(self.kept_bind(&holder.place, holder.bind.node.clone()));
+        }
+        if let Some(copy) = self.held_copy(path)
+            && (!is_settled || copy.record(self.input.swarm).is_some())
+        {
+            return Ok(Storage::Copy(copy));
+        }
+        let is_inside = path.starts_with(&self.directory.path);
+        if is_inside && !self.uses.is_partly_written(path) {
+            return Ok(immutable(ImmutableReason::NobodyWrites));
+        }
+        let placement = self.placement(path);
+        if self.has_part_elsewhere(path) {
+            Ok(immutable(ImmutableReason::NobodyWrites))
+        } else if placement.fits_client_node() {
+            self.bind_here(path)
+        } else if placement.can_share_copy() && self.input.swarm.client_node.is_none() {
+            self.new_copy(path)
+        } else {
+            Ok(immutable(ImmutableReason::CannotBeShared))
+        }
+    }
+
+    fn complete_immutable(&self, path: &Path, reason: ImmutableReason) -> Result<Storage, Refusal> {
+        self.check_exists(path)?;
+        let left_out = self.state_below(path);
+        match self.input.disk.obstacle(path, &left_out) {
+            None => Ok(Storage::Immutable { left_out, reason }),
+            Some(obstacle) if self.placement(path).fits_client_node() => {
+                Ok(self.bind(path, self.input.swarm.client_node.clone(), BindReason::Unsendable(obstacle)))
+            }
+            Some(obstacle) => Err(self.unsendable(path, &obstacle)),
+        }
+    }
+
+    fn state_below(&self, path: &Path) -> Vec<PathBuf> {
+        let below = self.decisions.iter().filter(|(other, _)| other.starts_with(path));
+        below.filter(|(other, storage)| has_state(other, storage, self.uses)).map(|(other, _)| other.clone()).collect()
+    }
+
+    fn written_bind(&self, path: &Path) -> Option<Holder<'_>> {
+        self.held.holder(&self.directory, path, |place, bind| bind.is_writable && overlap(place, &bind.path))
+    }
+
+    /// Finds the innermost volume that has data for the path.
+    fn held_copy(&self, path: &Path) -> Option<CopyVolume> {
+        let swarm = self.input.swarm;
+        let is_file = self.input.disk.find(path).is_file();
+        let mut candidates = path.ancestors().flat_map(|root| CopyVolume::named_after(&self.directory, root));
+        candidates
+            .find(|copy| copy.exists_in(swarm) && copy.holds(path, swarm) && (!is_file || copy.can_hold_file(path)))
+    }
+
+    /// Returns whether something below the path lives where the path itself cannot: in another volume, or in a bind that
+    /// is not this checkout's.
+    fn has_part_elsewhere(&self, path: &Path) -> bool {
+        self.uses.at_or_below(path).filter(|it| it.path != path).any(|part| {
+            let is_kept =
+                |holder| checkouts::judge_written(self.input, &part.path, &holder) == Ok(Verdict::EarlierPlace);
+            self.held_copy(&part.path).is_some() || self.written_bind(&part.path).is_some_and(is_kept)
+        })
+    }
+
+    fn placement(&self, path: &Path) -> Placement<'_> {
+        Placement::new(self.input.swarm, self.uses.at_or_below(path).filter_map(|it| it.spec).collect())
+    }
+
+    fn new_copy(&self, path: &Path) -> Result<Storage, Refusal> {
+        self.check_exists(path)?;
+        let held_parts = self.uses.at_or_below(path).filter(|part| self.held_copy(&part.path).is_some());
+        let held_parts: Vec<PathBuf> = held_parts.map(|part| part.path.clone()).collect();
+        if let Some(obstacle) = self.input.disk.obstacle(path, &held_parts) {
+            return Err(self.unsendable(path, &obstacle));
+        }
+        let shared = CopyVolume::new(&self.directory, &self.directory.path);
+        let is_in_shared = |path: &Path| matches!(self.decisions.get(path), Some(Storage::Copy(it)) if *it == shared);
+        let members = self.uses.all.iter().filter(|it| is_in_shared(&it.path)).filter_map(|it| it.spec);
+        let can_join = path.starts_with(&shared.root) && self.placement(path).can_join(&shared, members.collect());
+        Ok(Storage::Copy(if can_join { shared } else { CopyVolume::new(&self.directory, path) }))
+    }
+
+    fn bind_here(&self, path: &Path) -> Result<Storage, Refusal> {
+        self.check_exists(path)?;
+        Ok(self.bind(path, self.input.swarm.client_node.clone(), BindReason::Here))
+    }
+
+    fn kept_bind(&self, place: &Path, node: Option<String>) -> Storage {
+        self.bind(place, node, BindReason::Kept)
+    }
+
+    fn bind(&self, path: &Path, node: Option<String>, reason: BindReason) -> Storage {
+        Storage::Bind { source: self.held.spelling(path), node, reason }
+    }
+
+    /// Fails if the path is missing and must not be created.
+    fn check_exists(&self, path: &Path) -> Result<(), Refusal> {
+        let may_create = self.uses.at_or_below(path).any(|it| it.may_create);
+        if self.input.disk.find(path) == Found::Nothing && !may_create {
+            return Err(Refusal::new(
+                format!("bind source path does not exist: {}", path.display()),
+                "create it, or set the mount's bind.create_host_path to true",
+            ));
+        }
+        Ok(())
+    }
+
+    fn unsendable(&self, path: &Path, obstacle: &str) -> Refusal {
+        Refusal::new(
+            format!("{} cannot be sent to the swarm: {obstacle}", self.directory.relative(path).display()),
+            "run the command on the one node that runs its services, or mount a named volume or a path outside the project",
+        )
+    }
+}
+
+fn immutable(reason: ImmutableReason) -> Storage {
+    Storage::Immutable { left_out: Vec::new(), reason }
+}

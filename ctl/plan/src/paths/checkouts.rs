@@ -1,0 +1,84 @@
+//! Chooses between this checkout's path and the place on a node at which an earlier release mounted it.
+
+use std::path::Path;
+
+use crate::facts::{Found, Input};
+use crate::held_binds::Holder;
+use crate::intent::Meaning;
+use crate::refusal::Refusal;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    ThisCheckout,
+    EarlierPlace,
+}
+
+/// Judges a path that services write to. It refuses rather than guess which of two directories has the data.
+pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Result<Verdict, Refusal> {
+    if !is_on_client_node(input, holder) {
+        return Ok(Verdict::EarlierPlace);
+    }
+    if input.intent.uses_checkout {
+        return Ok(Verdict::ThisCheckout);
+    }
+    let here = input.disk.find(path);
+    if is_same_directory(input, path, holder) {
+        // A new directory below one that has data may well be missing.
+        let had_data = holder.bind.path.starts_with(&holder.place);
+        return if had_data && here == Found::Nothing {
+            Err(Refusal::vanished(path))
+        } else {
+            Ok(Verdict::ThisCheckout)
+        };
+    }
+    // A fresh checkout for each deploy lacks the data, and `shoal up` has always left it where it is.
+    if here.is_lacking() && input.intent.meaning == Meaning::Swarm {
+        return Ok(Verdict::EarlierPlace);
+    }
+    match input.disk.find(&holder.place) {
+        Found::Nothing if here == Found::Nothing && holder.bind.path.starts_with(&holder.place) => {
+            Err(Refusal::vanished(&holder.place))
+        }
+        // The project was moved, or has stored nothing yet.
+        Found::Nothing | Found::EmptyDirectory => Ok(Verdict::ThisCheckout),
+        Found::HiddenFiles | Found::Directory | Found::TextFile | Found::OtherFile | Found::Socket => {
+            Err(two_places(input, path, holder))
+        }
+    }
+}
+
+/// Judges a path that no service writes to now.
+pub(super) fn judge_read_only(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Verdict {
+    // A checkout lacks what version control ignores.
+    let is_lacking = input.disk.find(path).is_lacking();
+    let stays = if is_on_client_node(input, holder) {
+        let is_other_checkout = !is_same_directory(input, path, holder);
+        is_other_checkout && is_lacking && input.intent.meaning == Meaning::Swarm && !input.intent.uses_checkout
+    } else {
+        let Holder { bind, .. } = holder;
+        bind.is_writable || bind.is_left_on_node || is_lacking || input.disk.obstacle(path, &[]).is_some()
+    };
+    if stays { Verdict::EarlierPlace } else { Verdict::ThisCheckout }
+}
+
+fn is_on_client_node(input: Input<'_>, holder: &Holder<'_>) -> bool {
+    let client = &input.swarm.client_node;
+    client.is_some() && (holder.bind.node.is_none() || holder.bind.node == *client)
+}
+
+/// Two checkouts may link to one data directory.
+fn is_same_directory(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> bool {
+    input.disk.resolve(path) == input.disk.resolve(&holder.place)
+}
+
+fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
+    let stack = &input.stack.name;
+    let earlier = holder.place.display();
+    Refusal::new(
+        format!("stack {stack} keeps its data in {earlier}, but this checkout would mount {}", path.display()),
+        format!(
+            "to go on with {earlier}, run the command in that checkout; to use this one's from now on, stop the stack, \
+             copy the data if you need it, and add --use-checkout"
+        ),
+    )
+}

@@ -1,0 +1,55 @@
+//! Tells whether the services that mount a path can run on one node. The managers make the final choice.
+
+use shoal_api::types::ServiceSpec;
+use shoal_collections::SortedSet;
+
+use crate::copies::CopyVolume;
+use crate::facts::SwarmFacts;
+use crate::homes::can_run_on_client_node;
+use crate::spec::{is_spread, mounts, node_constraints, refuses_home};
+
+/// The services that must see one directory.
+pub(super) struct Placement<'a> {
+    swarm: &'a SwarmFacts,
+    specs: Vec<&'a ServiceSpec>,
+}
+
+impl<'a> Placement<'a> {
+    pub(super) fn new(swarm: &'a SwarmFacts, specs: Vec<&'a ServiceSpec>) -> Self {
+        Self { swarm, specs }
+    }
+
+    /// Returns whether all of their tasks can see the client's files.
+    pub(super) fn fits_client_node(&self) -> bool {
+        self.swarm.client_node.is_some() && self.specs.iter().all(|spec| can_run_on_client_node(spec, self.swarm))
+    }
+
+    /// Returns whether they can use one volume that gets edits.
+    pub(super) fn can_share_copy(&self) -> bool {
+        let mut constraints = self.constraints();
+        constraints.retain(|list| !list.is_empty());
+        let needs_several_nodes = self.specs.iter().any(|spec| is_spread(spec) || refuses_home(spec));
+        let can_meet = !needs_several_nodes && self.homes().len() <= 1 && constraints.len() <= 1;
+        self.swarm.is_current() && (can_meet || self.swarm.nodes.len() == 1)
+    }
+
+    /// Returns whether they can also run where a volume is, and with the services that use it.
+    pub(super) fn can_join(mut self, volume: &CopyVolume, members: Vec<&'a ServiceSpec>) -> bool {
+        let deployed = self.swarm.services.iter().map(|service| &service.spec);
+        self.specs.extend(deployed.filter(|spec| mounts(spec).any(|mount| mount.source == volume.name)));
+        self.specs.extend(members);
+        let mut nodes = self.homes();
+        nodes.extend(volume.nodes(self.swarm));
+        // Only the managers can evaluate a constraint, and one that the others lack may rule their node out.
+        let is_node_acceptable = nodes.is_empty() || self.constraints().len() <= 1;
+        self.can_share_copy() && nodes.len() <= 1 && (is_node_acceptable || self.swarm.nodes.len() == 1)
+    }
+
+    fn homes(&self) -> SortedSet<&'a str> {
+        self.specs.iter().filter_map(|spec| self.swarm.home_of(&spec.name)).collect()
+    }
+
+    fn constraints(&self) -> SortedSet<Vec<&'a String>> {
+        self.specs.iter().map(|spec| node_constraints(spec)).collect()
+    }
+}

@@ -1,0 +1,134 @@
+//! Selects some of a project's services by their names in the files, with their dependencies.
+
+use shoal_api::types::{Service, ServiceSpec};
+use shoal_compose::{Stack, StackService, service_name};
+use shoal_syntax::label::{self, DEPENDS_ON, Value};
+use shoal_syntax::namespaces::Namespaces;
+
+pub use crate::intent::Names;
+use crate::refusal::Refusal;
+
+/// Returns the name that a service has in the files.
+pub fn key<'a>(stack: &str, name: &'a str) -> &'a str {
+    name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name)
+}
+
+/// Returns the full names for `keys`, or all of `known` if there are none.
+pub fn resolve(stack: &str, keys: &[String], known: &Names) -> Result<Names, Refusal> {
+    let mut names = Names::new();
+    for wanted in keys {
+        let name = service_name(stack, wanted);
+        if !known.contains(&name) {
+            let keys: Vec<&str> = known.iter().map(|name| key(stack, name)).collect();
+            let listed = if keys.is_empty() { "none".to_owned() } else { keys.join(", ") };
+            return Err(Refusal::new(format!("no such service: {wanted}"), format!("project {stack} has {listed}")));
+        }
+        names.insert(name);
+    }
+    Ok(if keys.is_empty() { known.clone() } else { names })
+}
+
+/// Like [`resolve`], among the services of the files.
+pub fn named(stack: &Stack, keys: &[String]) -> Result<Names, Refusal> {
+    let mut known: Names = stack.services.iter().map(|service| service.spec.name.clone()).collect();
+    if !keys.is_empty() {
+        known.extend(stack.inactive_services.iter().cloned());
+    }
+    resolve(&stack.name, keys, &known)
+}
+
+/// Returns the services that must start before this one.
+pub fn dependencies(stack: &str, spec: &ServiceSpec) -> Vec<String> {
+    let entries = label::entries(&spec.labels, DEPENDS_ON).into_iter().filter(|entry| !entry.is_empty());
+    let mut names: Vec<String> = entries.map(|entry| dependency(stack, entry)).collect();
+    if let Some(container) = &spec.task_template.container_spec
+        && let Ok(namespaces) = Namespaces::from_labels(&container.labels)
+    {
+        names.extend(namespaces.services().map(str::to_owned));
+    }
+    names
+}
+
+fn dependency(stack: &str, entry: &str) -> String {
+    format!("{stack}_{}", key(stack, entry.split(':').next().unwrap_or(entry)))
+}
+
+/// Adds the services that these need, directly or not.
+pub fn extend(names: &mut Names, needs: &dyn Fn(&str) -> Vec<String>) {
+    let mut open: Vec<String> = names.iter().cloned().collect();
+    while let Some(name) = open.pop() {
+        for needed in needs(&name) {
+            if names.insert(needed.clone()) {
+                open.push(needed);
+            }
+        }
+    }
+}
+
+pub fn add_dependencies(stack: &Stack, names: &mut Names) {
+    extend(names, &|name| find(stack, name).map(|found| dependencies(&stack.name, &found.spec)).unwrap_or_default());
+}
+
+fn find<'a>(stack: &'a Stack, name: &str) -> Option<&'a StackService> {
+    stack.services.iter().find(|service| service.spec.name == name)
+}
+
+/// Returns the stack with only these services and those that their builds use. All others become inactive.
+pub fn part(stack: &Stack, names: &Names) -> Stack {
+    let mut needed = names.clone();
+    extend(&mut needed, &|name| {
+        let contexts = find(stack, name).into_iter().flat_map(|it| &it.build).flat_map(|it| &it.additional_contexts);
+        contexts.filter_map(|entry| Some(service_name(&stack.name, entry.split_once("=service:")?.1))).collect()
+    });
+    let mut part = stack.clone();
+    let all = stack.services.iter().map(|service| service.spec.name.clone());
+    part.inactive_services.extend(all.filter(|name| !names.contains(name)));
+    part.services.retain(|service| needed.contains(&service.spec.name));
+    remove_unused_data(&mut part);
+    part
+}
+
+/// Lets the services start without the dependencies that are neither deployed nor released with them.
+pub fn drop_absent_dependencies(part: &mut Stack, whole: &Stack, deployed: &[Service]) {
+    let is_absent = |name: &String| {
+        find(whole, name).is_some()
+            && part.inactive_services.contains(name)
+            && deployed.iter().all(|service| service.spec.name != *name)
+    };
+    for StackService { spec, .. } in &mut part.services {
+        let mut entries = label::entries(&spec.labels, DEPENDS_ON);
+        if entries.extract_if(.., |entry| is_absent(&dependency(&part.name, entry))).count() == 0 {
+            continue;
+        }
+        let rest = entries.join(",");
+        if rest.is_empty() {
+            spec.labels.remove(DEPENDS_ON);
+        } else {
+            spec.labels.insert(DEPENDS_ON.to_owned(), rest);
+        }
+    }
+}
+
+/// Removes the secrets and configs that no service uses. One of a build or of an inactive profile must not be stored in
+/// the swarm, and need not exist.
+fn remove_unused_data(stack: &mut Stack) {
+    let mut secrets = Vec::new();
+    let mut configs = Vec::new();
+    for StackService { spec, .. } in &stack.services {
+        if let Some(container) = &spec.task_template.container_spec {
+            secrets.extend(container.secrets.iter().map(|used| used.secret_name.clone()));
+            configs.extend(container.configs.iter().map(|used| used.config_name.clone()));
+        }
+        // A label may omit the stack's prefix.
+        for (key, name) in &spec.labels {
+            let used = match label::find(key).map(|row| &row.value) {
+                Some(Value::Secret(_)) => &mut secrets,
+                Some(Value::Config(_)) => &mut configs,
+                _ => continue,
+            };
+            used.extend([name.clone(), format!("{}_{name}", stack.name)]);
+        }
+    }
+    stack.secrets.retain(|secret| secrets.contains(&secret.spec.name));
+    stack.configs.retain(|config| configs.contains(&config.spec.name));
+}

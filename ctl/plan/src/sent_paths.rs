@@ -1,0 +1,216 @@
+//! Lets `shoal compose` send edits to the services that a command does not redefine.
+//!
+//! Compose shows an edit to every container at once, even to one whose definition has since changed in the files. A
+//! service therefore has a label with the paths of its immutable copies, from which its bind mounts can be restored.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use shoal_api::types::{BindOptions, FileTarget, Mount, MountType, Service, ServiceSpec};
+use shoal_collections::{IndirectSort, SortedMap};
+use shoal_syntax::label::{CHECKOUT, SENT_PATHS};
+use shoal_syntax::project_files;
+
+use crate::directory::{Directory, normalize, short_digest};
+use crate::facts::{Input, SwarmFacts};
+use crate::intent::Meaning;
+use crate::life_cycle::{has_exited, keeps_definition};
+use crate::spec::{self, container, container_mut};
+
+/// A value of the label `shoal.sent-paths`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SentPath {
+    /// As a file would write it, such as `./conf`.
+    pub(crate) path: PathBuf,
+    /// Proves that this checkout has sent the path.
+    pub(crate) key: String,
+    /// See [`crate::Disk::fingerprint`]. It is empty if the service has no label.
+    pub(crate) fingerprint: String,
+}
+
+/// By the mount's target.
+pub(crate) type SentPaths = SortedMap<String, SentPath>;
+
+/// A deployed service that keeps its definition, with bind mounts in place of its immutable copies.
+#[derive(Debug)]
+pub(crate) struct Refreshed {
+    pub(crate) spec: ServiceSpec,
+    pub(crate) sent: SentPaths,
+}
+
+impl Refreshed {
+    /// Returns the restored bind mounts. The service's others stay as they are.
+    pub(crate) fn binds(&self) -> impl Iterator<Item = &Mount> {
+        spec::binds(&self.spec).filter(|mount| self.sent.contains_key(&mount.target))
+    }
+}
+
+/// The deployed services that get this checkout's edits without being redefined. A [`crate::Plan`] borrows it.
+#[derive(Debug)]
+pub struct Deployment {
+    pub(crate) refreshed: Vec<Refreshed>,
+}
+
+/// An immutable copy that may differ from this checkout's path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unsent {
+    /// The local files have been modified since they were sent.
+    Edited { service: String, path: PathBuf },
+    /// The service has the files of another checkout, which only `up` replaces.
+    OtherCheckout { service: String },
+    /// Its release left no fingerprint, so only the contents can tell.
+    Unknown { service: String },
+}
+
+impl Deployment {
+    #[must_use]
+    pub fn new(input: Input<'_>) -> Self {
+        Self { refreshed: refreshed_services(input) }
+    }
+
+    /// Compares the deployed services' immutable copies with the checkout, without reading any file.
+    #[must_use]
+    pub fn unsent(input: Input<'_>) -> Vec<Unsent> {
+        let mut unsent = Vec::new();
+        for spec in input.swarm.deployed_services().map(|service| &service.spec) {
+            let service = || spec.name.clone();
+            if !is_from_this_checkout(input, spec) {
+                unsent.push(Unsent::OtherCheckout { service: service() });
+                continue;
+            }
+            for sent in sent_paths(input, spec).into_values() {
+                if sent.fingerprint.is_empty() {
+                    unsent.push(Unsent::Unknown { service: service() });
+                } else if is_edited(input, &sent) {
+                    unsent.push(Unsent::Edited { service: service(), path: sent.path });
+                }
+            }
+        }
+        unsent
+    }
+}
+
+/// Returns whether a spec differs from the deployed one in more than the contents of its configs and secrets.
+#[must_use]
+pub fn differs_from_deployed(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
+    let comparable = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        let container = container_mut(&mut spec);
+        container.configs.iter_mut().for_each(|config| config.config_id.clear());
+        container.secrets.iter_mut().for_each(|secret| secret.secret_id.clear());
+        container.configs.indirect_sort_by_key(|config| format!("{config:?}"));
+        container.secrets.indirect_sort_by_key(|secret| format!("{secret:?}"));
+        spec
+    };
+    swarm.deployed(&spec.name).is_none_or(|deployed| comparable(deployed) != comparable(spec))
+}
+
+fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
+    input.disk.fingerprint(&normalize(&input.stack.directory.join(&sent.path))) != sent.fingerprint
+}
+
+/// Returns the services that get this checkout's edits, although the command does not release their definitions.
+fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
+    let mut refreshed = Vec::new();
+    for service in input.swarm.deployed_services() {
+        let name = &service.spec.name;
+        let is_started = input.is_selected(name) || input.intent.started.contains(name);
+        let is_redefined = input.is_selected(name) && !keeps_definition(input, name);
+        // New files would run its command again.
+        let stays_exited = has_exited(service, input.swarm) && !is_started;
+        let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !stays_exited;
+        if sees_edits && is_from_this_checkout(input, &service.spec) {
+            let sent = sent_paths(input, &service.spec);
+            if !sent.is_empty() {
+                refreshed.push(restore_binds(input, service, sent));
+            }
+        }
+    }
+    refreshed
+}
+
+/// Returns what stands for this checkout in labels and records.
+pub(crate) fn checkout(input: Input<'_>) -> String {
+    short_digest(&input.disk.identity(&normalize(&input.stack.directory)).unwrap_or_default())
+}
+
+/// In Compose, a container keeps the paths of the directory from which it was created.
+pub(crate) fn is_from_this_checkout(input: Input<'_>, spec: &ServiceSpec) -> bool {
+    spec.labels.get(CHECKOUT).is_none_or(|origin| *origin == checkout(input))
+}
+
+/// Returns the paths of a deployed service's immutable copies. Without the label, the files tell.
+pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths {
+    let directory = Directory::of(input.stack);
+    let mut sent: SentPaths = match deployed.labels.get(SENT_PATHS) {
+        Some(label) => serde_json::from_str(label).unwrap_or_default(),
+        None => {
+            let binds = input.stack.binds.iter().filter(|bind| bind.service == deployed.name);
+            let path = |source| SentPath { path: directory.relative(&normalize(source)), ..SentPath::default() };
+            binds.map(|bind| (bind.target.clone(), path(&bind.source))).collect()
+        }
+    };
+    sent.retain(|target, sent| has_immutable_copy(deployed, target) && may_send(input, sent));
+    sent
+}
+
+/// Whoever may update a service can write its labels, and must not choose which of this user's files are sent. A path
+/// therefore counts only if the files mount it, or if the service has the key that only this checkout can derive for it.
+fn may_send(input: Input<'_>, sent: &SentPath) -> bool {
+    let path = normalize(&input.stack.directory.join(&sent.path));
+    let is_declared = input.stack.binds.iter().any(|bind| normalize(&bind.source) == path);
+    is_declared || sent.key == key_of(input, &sent.path)
+}
+
+/// The checkout's identity is not stored anywhere, only digests of it.
+pub(crate) fn key_of(input: Input<'_>, relative: &Path) -> String {
+    let identity = input.disk.identity(&normalize(&input.stack.directory)).unwrap_or_default();
+    short_digest(&format!("{identity}\0{}", relative.display()))
+}
+
+pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, sent: &SentPaths) {
+    spec.labels.remove(SENT_PATHS);
+    spec.labels.remove(CHECKOUT);
+    if !sent.is_empty() {
+        spec.labels.insert(SENT_PATHS.to_owned(), serde_json::to_string(sent).unwrap_or_default());
+        spec.labels.insert(CHECKOUT.to_owned(), checkout(input));
+    }
+}
+
+fn has_immutable_copy(spec: &ServiceSpec, target: &str) -> bool {
+    let Some(container) = container(spec) else { return false };
+    let has_image = container.mounts.iter().any(|mount| mount.target == target && is_sent_image(mount));
+    let has_config = container.configs.iter().any(|config| is_at(config.file.as_ref(), target));
+    let has_secret = container.secrets.iter().any(|secret| is_at(secret.file.as_ref(), target));
+    has_image || has_config || has_secret
+}
+
+fn is_sent_image(mount: &Mount) -> bool {
+    mount.kind == Some(MountType::Image) && project_files::is_reference(&mount.source)
+}
+
+fn is_at(file: Option<&FileTarget>, target: &str) -> bool {
+    file.is_some_and(|file| Path::new(&file.name) == normalize(Path::new(target)))
+}
+
+fn restore_binds(input: Input<'_>, service: &Service, sent: SentPaths) -> Refreshed {
+    let mut spec = service.spec.clone();
+    let container = container_mut(&mut spec);
+    for (target, SentPath { path, .. }) in &sent {
+        let bind = Mount {
+            kind: Some(MountType::Bind),
+            source: input.stack.directory.join(path).display().to_string(),
+            target: target.clone(),
+            read_only: true,
+            bind_options: Some(BindOptions { create_mountpoint: true, ..BindOptions::default() }),
+            ..Mount::default()
+        };
+        container.configs.retain(|config| !is_at(config.file.as_ref(), target));
+        container.secrets.retain(|secret| !is_at(secret.file.as_ref(), target));
+        match container.mounts.iter_mut().find(|mount| mount.target == *target) {
+            Some(image) => *image = bind,
+            None => container.mounts.push(bind),
+        }
+    }
+    Refreshed { spec, sent }
+}

@@ -1,0 +1,218 @@
+//! Finds who mounts which path of the project, and who can write to it.
+//!
+//! A path belongs to the project if it is in the project's directory, or if a file writes it as a relative one, such as
+//! `../shared`. Any other is a host path. All spellings of a path lead to one normalized path.
+
+use std::path::{Component, Path, PathBuf};
+
+use shoal_api::types::{Mount, ServiceSpec};
+use shoal_collections::{SortedMap, SortedSet};
+
+use crate::copies::CopyVolume;
+use crate::directory::{Directory, normalize, overlap};
+use crate::facts::Input;
+use crate::held_binds::HeldBinds;
+use crate::host_paths::is_system_path;
+use crate::life_cycle::keeps_definition;
+use crate::sent_paths::Refreshed;
+use crate::spec::{binds, mounts, source_path, volume_device};
+
+/// One mount of a project's path.
+#[derive(Debug)]
+pub(crate) struct PathUse<'a> {
+    pub(crate) path: PathBuf,
+    pub(crate) is_writable: bool,
+    /// A missing path is created as a directory.
+    pub(crate) may_create: bool,
+    /// `None` for a service of an inactive profile that is not deployed.
+    pub(crate) spec: Option<&'a ServiceSpec>,
+    /// The command gives the service this mount. Other uses only influence where the path lives.
+    pub(crate) is_released: bool,
+}
+
+/// All mounts that concern the project's paths.
+#[derive(Debug, Default)]
+pub(crate) struct Uses<'a> {
+    pub(crate) all: Vec<PathUse<'a>>,
+    /// The normalized sources of the files' other bind mounts.
+    pub(crate) host_paths: Vec<PathBuf>,
+    /// The project's path for each normalized source that names one.
+    paths: SortedMap<PathBuf, PathBuf>,
+    /// The paths that some service can write to, with their symlinks followed and not.
+    written: SortedSet<PathBuf>,
+}
+
+/// A bind mount, before it is known to be the project's.
+struct Candidate<'a> {
+    source: &'a Path,
+    is_writable: bool,
+    may_create: bool,
+    spec: Option<&'a ServiceSpec>,
+    is_released: bool,
+}
+
+impl<'a> Candidate<'a> {
+    fn of(mount: &'a Mount, spec: &'a ServiceSpec, is_released: bool) -> Self {
+        Self {
+            source: Path::new(&mount.source),
+            is_writable: !mount.read_only,
+            may_create: mount.bind_options.as_ref().is_some_and(|options| options.create_mountpoint),
+            spec: Some(spec),
+            is_released,
+        }
+    }
+}
+
+impl<'a> Uses<'a> {
+    pub(crate) fn collect(input: Input<'a>, held: &HeldBinds, refreshed: &'a [Refreshed]) -> Self {
+        let defined: Vec<&ServiceSpec> = input.stack.services.iter().map(|service| &service.spec).collect();
+        let candidates = candidates(input, &defined, refreshed);
+        let resolver = Resolver::new(input, held);
+        let relative: Vec<PathBuf> =
+            candidates.iter().filter(|it| resolver.is_relative(it.source)).map(|it| normalize(it.source)).collect();
+        let mut uses = Self::default();
+        for Candidate { source, is_writable, may_create, spec, is_released } in candidates {
+            let spelled = normalize(source);
+            let resolved = resolver.resolve(&spelled);
+            let is_below_relative = relative.iter().any(|path| spelled.starts_with(path));
+            let is_of_project = resolver.is_inside(&resolved) || is_below_relative;
+            if !is_of_project || !resolver.may_be_of_project(source) {
+                if is_writable && input.swarm.client_node.is_some() {
+                    uses.add_writer(&resolver, &spelled);
+                }
+                uses.host_paths.push(spelled);
+                continue;
+            }
+            if is_writable {
+                uses.add_writer(&resolver, &spelled);
+            }
+            let path = if resolver.is_held_as_spelled(&spelled) { spelled.clone() } else { resolved };
+            uses.paths.insert(spelled, path.clone());
+            uses.all.push(PathUse { path, is_writable, may_create, spec, is_released });
+        }
+        if input.swarm.client_node.is_some() {
+            other_writers(input, &defined).iter().for_each(|path| uses.add_writer(&resolver, path));
+        }
+        uses
+    }
+
+    fn add_writer(&mut self, resolver: &Resolver<'_>, path: &Path) {
+        if !is_system_path(path) || resolver.is_inside(path) {
+            self.written.extend([path.to_owned(), resolver.resolve(path)]);
+        }
+    }
+
+    /// Returns the project's path that a bind mount names, or `None` for a host path.
+    pub(crate) fn path_of(&self, mount: &Mount) -> Option<&PathBuf> {
+        self.paths.get(&source_path(mount))
+    }
+
+    /// Returns each path once, a directory before what it contains.
+    pub(crate) fn paths(&self) -> SortedSet<&Path> {
+        self.all.iter().map(|it| it.path.as_path()).collect()
+    }
+
+    /// Returns whether a service can write to all of the path.
+    pub(crate) fn is_written(&self, path: &Path) -> bool {
+        self.written.iter().any(|written| path.starts_with(written))
+    }
+
+    /// Returns whether a service can write to the path, or to something below it.
+    pub(crate) fn is_partly_written(&self, path: &Path) -> bool {
+        self.written.iter().any(|written| overlap(path, written))
+    }
+
+    /// Returns the mounts of the path and of what is below it.
+    pub(crate) fn at_or_below(&self, path: &Path) -> impl Iterator<Item = &PathUse<'a>> {
+        self.all.iter().filter(move |it| it.path.starts_with(path))
+    }
+}
+
+fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a [Refreshed]) -> Vec<Candidate<'a>> {
+    let mut found = Vec::new();
+    for spec in defined {
+        let is_released = input.is_selected(&spec.name) && !keeps_definition(input, &spec.name);
+        found.extend(binds(spec).map(|mount| Candidate::of(mount, spec, is_released)));
+    }
+    for service in refreshed {
+        found.extend(service.binds().map(|mount| Candidate::of(mount, &service.spec, true)));
+    }
+    let is_active = |service: &str| defined.iter().any(|spec| spec.name == service);
+    for bind in input.stack.binds.iter().filter(|bind| !is_active(&bind.service)) {
+        found.push(Candidate {
+            source: &bind.source,
+            is_writable: bind.is_writable,
+            may_create: true,
+            spec: input.swarm.deployed(&bind.service),
+            is_released: false,
+        });
+    }
+    found
+}
+
+/// Returns the paths on the client's node that can be written through a volume, or by a service that the command leaves
+/// as it is.
+fn other_writers(input: Input<'_>, defined: &[&ServiceSpec]) -> Vec<PathBuf> {
+    let deployed = input.swarm.services.iter().map(|service| &service.spec);
+    let staying: Vec<&ServiceSpec> =
+        deployed.filter(|spec| !input.is_selected(&spec.name) || keeps_definition(input, &spec.name)).collect();
+    let mut written = input.swarm.written_by_others.clone();
+    written.extend(staying.iter().flat_map(|spec| binds(spec)).filter(|mount| !mount.read_only).map(source_path));
+    let writable = staying.iter().chain(defined).flat_map(|spec| mounts(spec)).filter(|mount| !mount.read_only);
+    written.extend(writable.filter_map(volume_device).map(|device| normalize(Path::new(device))));
+    written.retain(|path| path.is_absolute());
+    written
+}
+
+/// Compares paths with the project's directory.
+struct Resolver<'a> {
+    input: Input<'a>,
+    directory: Directory,
+    /// The directory with its symlinks followed.
+    real_directory: PathBuf,
+    held: &'a HeldBinds,
+}
+
+impl<'a> Resolver<'a> {
+    fn new(input: Input<'a>, held: &'a HeldBinds) -> Self {
+        let directory = Directory::of(input.stack);
+        let real_directory = input.disk.resolve(&directory.path);
+        Self { input, directory, real_directory, held }
+    }
+
+    /// A path that was written as a relative one still begins with the project's directory, even if it leaves it.
+    fn is_relative(&self, source: &Path) -> bool {
+        source.starts_with(&self.input.stack.directory) && self.may_be_of_project(source)
+    }
+
+    fn is_inside(&self, path: &Path) -> bool {
+        path.starts_with(&self.directory.path)
+    }
+
+    fn may_be_of_project(&self, source: &Path) -> bool {
+        // Every path is below a project in the root directory.
+        let has_own_directory = self.directory.path.parent().is_some();
+        // Only a node can expand a template.
+        let is_template = source.to_string_lossy().contains("{{");
+        // A checkout may itself be below a system path, such as /usr/src.
+        let is_of_host = is_system_path(&normalize(source)) && !is_system_path(&self.directory.path);
+        has_own_directory && !is_template && !is_of_host
+    }
+
+    /// Follows symlinks if they lead into the project's directory.
+    fn resolve(&self, spelled: &Path) -> PathBuf {
+        match self.input.disk.resolve(spelled).strip_prefix(&self.real_directory) {
+            Ok(inner) => normalize(&self.directory.path.join(inner)),
+            Err(_) => spelled.to_owned(),
+        }
+    }
+
+    /// Earlier releases did not follow symlinks, and their data must be found under the name that it has.
+    fn is_held_as_spelled(&self, spelled: &Path) -> bool {
+        let relative = self.directory.relative(spelled);
+        let tail: PathBuf = relative.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        let is_bound = self.is_inside(spelled) && self.held.iter().any(|bind| bind.path.ends_with(&tail));
+        is_bound
+            || CopyVolume::named_after(&self.directory, spelled).iter().any(|copy| copy.exists_in(self.input.swarm))
+    }
+}
