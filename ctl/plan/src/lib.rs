@@ -11,6 +11,7 @@ mod anonymous;
 mod copies;
 mod directory;
 pub mod down;
+pub mod edits;
 mod facts;
 mod held_binds;
 mod homes;

@@ -1,0 +1,297 @@
+//! Compares a checkout with the swarm's copy of its paths, and with the record of what was sent last.
+//!
+//! A file is *edited* if it differs from the record, and *changed by a service* if the copy's does. An edit is applied
+//! only to a file that no service has changed. Invariant: apart from [`Comparison::replace`], nothing here overwrites or
+//! deletes what a service has created or changed, unless this checkout has fetched it and then edited it.
+
+mod inference;
+mod overwrite;
+
+use std::path::PathBuf;
+
+use shoal_api::types::{FileEdit, FileKind, FileState};
+use shoal_collections::{IndirectSort, SortedMap, SortedSet};
+
+pub use self::inference::infer_record;
+pub use self::overwrite::{Fetch, parts_of};
+use crate::directory::Directory;
+use crate::limits::FILES_NAMED_MAX;
+use crate::refusal::Refusal;
+use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
+use crate::transfers::CopyUpdate;
+
+/// A file, directory or symlink of the checkout.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LocalFile {
+    pub state: FileState,
+    /// See [`Version::stamp`]. Empty if a further edit might not change it.
+    pub stamp: String,
+    /// When it last changed in any way, in nanoseconds since 1970. No program can set this time.
+    pub changed_at: i128,
+}
+
+/// By their paths in the volume, so a directory comes before its entries.
+pub type LocalFiles = SortedMap<String, LocalFile>;
+pub type RemoteFiles = SortedMap<String, FileState>;
+
+/// What to do to the copy on one node.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// In the order in which they must be applied.
+    pub edits: Vec<FileEdit>,
+    /// The record after the edits.
+    pub record: SentRecord,
+    /// The files that this checkout lacks, and that are not deleted because it may never have had them.
+    pub kept: Vec<String>,
+}
+
+/// One checkout, and the record of one node's copy.
+#[derive(Clone, Copy, Debug)]
+pub struct Comparison<'a> {
+    pub directory: &'a Directory,
+    pub update: &'a CopyUpdate,
+    pub record: &'a SentRecord,
+    /// All that is at and below the update's paths.
+    pub local: &'a LocalFiles,
+}
+
+/// How one path of the checkout differs from the record.
+#[derive(Clone, Copy, Debug)]
+enum Change<'a> {
+    None,
+    /// It is new, or has other content or another mode.
+    Edited(&'a LocalFile),
+    Deleted,
+    /// It is missing, but that does not show that the user wants it deleted.
+    Missing,
+}
+
+impl<'a> Comparison<'a> {
+    /// Returns the paths that the checkout has edited, added or deleted.
+    #[must_use]
+    pub fn edited_paths(&self) -> Vec<&'a String> {
+        self.known_paths()
+            .into_iter()
+            .filter(|path| matches!(self.change(path), Change::Edited(_) | Change::Deleted))
+            .collect()
+    }
+
+    /// Returns the paths whose state in the copy [`Self::send`] needs.
+    #[must_use]
+    pub fn paths_to_examine(&self) -> Vec<String> {
+        let mut paths: SortedSet<String> = self.edited_paths().into_iter().cloned().collect();
+        paths.extend(self.update.paths.keys().map(|path| self.update.volume.key(path)));
+        paths.into_iter().collect()
+    }
+
+    /// Applies the checkout's edits.
+    ///
+    /// # Errors
+    /// Fails, naming the files, if a service has changed one that the checkout has edited too.
+    pub fn send(&self, remote: &RemoteFiles) -> Result<Outcome, Refusal> {
+        let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
+        let mut conflicts = Vec::new();
+        for path in self.known_paths() {
+            let found = remote.get(path);
+            match self.change(path) {
+                Change::None => self.note_presence(path, &mut outcome.record),
+                Change::Missing => self.note_absence(path, &mut outcome),
+                change if self.is_conflict(path, change, found) => conflicts.push(path.clone()),
+                Change::Edited(file) => self.apply_edit(path, file, found, &mut outcome),
+                Change::Deleted => apply_deletion(path, found, &mut outcome),
+            }
+        }
+        if !conflicts.is_empty() {
+            return Err(self.conflict(&conflicts));
+        }
+        self.restore_mounted_paths(remote, &mut outcome);
+        self.record_paths(&mut outcome.record);
+        Ok(outcome.in_order())
+    }
+
+    /// Returns a path of the volume as a Compose file would write it.
+    #[must_use]
+    pub fn display(&self, path: &str) -> PathBuf {
+        self.directory.relative(&self.update.volume.local_path(path))
+    }
+
+    /// Lists some of the paths for a message.
+    #[must_use]
+    pub fn list(&self, paths: &[impl AsRef<str>]) -> String {
+        let named = paths.iter().take(FILES_NAMED_MAX).map(|path| self.display(path.as_ref()).display().to_string());
+        let mut list = named.collect::<Vec<_>>().join(", ");
+        if paths.len() > FILES_NAMED_MAX {
+            list += &format!(" and {} more", paths.len() - FILES_NAMED_MAX);
+        }
+        list
+    }
+
+    /// Returns the paths that the checkout or the record has.
+    fn known_paths(&self) -> SortedSet<&'a String> {
+        self.local.keys().chain(self.record.files.keys()).filter(|path| self.covers(path)).collect()
+    }
+
+    /// Returns whether the path is at or below one of the update's.
+    fn covers(&self, path: &str) -> bool {
+        let local = self.update.volume.local_path(path);
+        let is_mounted = local.ancestors().any(|parent| self.update.paths.contains_key(parent));
+        let lives_elsewhere = self.update.left_out.iter().any(|other| local.starts_with(other));
+        // The root of a volume cannot be edited.
+        is_mounted && !lives_elsewhere && !path.is_empty() && path != RECORD_PATH
+    }
+
+    /// Returns the version that this checkout's file is derived from.
+    fn base(&self, path: &str) -> Option<&'a Version> {
+        let record = self.record.files.get(path)?;
+        let fetched_here = record.fetched.as_ref().filter(|fetched| fetched.checkout == self.update.checkout);
+        fetched_here.or(record.sent.as_ref())
+    }
+
+    fn change(&self, path: &str) -> Change<'a> {
+        let record = self.record.files.get(path);
+        let fetched = record.and_then(|record| record.fetched.as_ref());
+        let Some(file) = self.local.get(path) else {
+            // A fetched file has a service's data. One of another checkout may be ignored by version control.
+            let was_sent_from_here = self.base(path).is_some_and(|sent| sent.checkout == self.update.checkout);
+            let is_deleted = was_sent_from_here && fetched.is_none() && self.has_mounted_path_above(path);
+            return if is_deleted { Change::Deleted } else { Change::Missing };
+        };
+        let mut versions = self.base(path).into_iter().chain(fetched);
+        if versions.any(|version| self.is_same(file, version)) { Change::None } else { Change::Edited(file) }
+    }
+
+    /// Someone who removes a whole mounted directory is more likely tidying up than asking to empty the swarm's.
+    fn has_mounted_path_above(&self, path: &str) -> bool {
+        let local = self.update.volume.local_path(path);
+        let mut mounted = local.ancestors().filter(|parent| self.update.paths.contains_key(*parent));
+        mounted.next().is_some_and(|innermost| self.local.contains_key(&self.update.volume.key(innermost)))
+    }
+
+    fn is_same(&self, file: &LocalFile, version: &Version) -> bool {
+        // Checkouts differ in their umasks, and version control knows only whether a file is executable.
+        let compared = if version.checkout == self.update.checkout { 0o7777 } else { 0o100 };
+        let has_same_mode = file.state.mode & compared == version.state.mode & compared;
+        file.state.has_same_content(&version.state) && (has_same_mode || file.state.kind == FileKind::Symlink)
+    }
+
+    /// Records that this checkout has the file as it was sent, so that its deletion here counts.
+    fn note_presence(&self, path: &str, record: &mut SentRecord) {
+        let sent = record.files.get_mut(path).and_then(|known| known.sent.as_mut());
+        if let Some((sent, file)) = sent.zip(self.local.get(path))
+            && self.is_same(file, sent)
+        {
+            *sent = self.version(file);
+        }
+    }
+
+    fn note_absence(&self, path: &str, outcome: &mut Outcome) {
+        if let Some(FileRecord { sent: Some(sent), fetched: None }) = self.record.files.get(path)
+            && sent.state.kind != FileKind::Directory
+        {
+            outcome.kept.push(path.to_owned());
+        }
+    }
+
+    /// Returns whether a service has changed the path too, and in another way.
+    fn is_conflict(&self, path: &str, change: Change<'_>, found: Option<&FileState>) -> bool {
+        let is_found = |state: Option<&FileState>| match (found, state) {
+            (Some(found), Some(state)) => found.has_same_content(state),
+            (None, None) => true,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        let wanted = if let Change::Edited(file) = change { Some(&file.state) } else { None };
+        !is_found(self.base(path).map(|base| &base.state)) && !is_found(wanted)
+    }
+
+    fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
+        let mut new = with_owner_of(&file.state, found);
+        // A mode that a service has set stays, as PostgreSQL needs for its directory.
+        if let Some(found) = found.filter(|found| found.kind == new.kind)
+            && self.base(path).is_none_or(|base| base.state.mode != found.mode)
+        {
+            new.mode = found.mode;
+        }
+        if found.is_none_or(|found| !found.has_same_content(&new) || found.mode != new.mode) {
+            outcome.edits.push(self.edit(path, found, new));
+        }
+        outcome.record.files.insert(path.to_owned(), self.sent(file));
+    }
+
+    /// Creates a directory at each mounted path that the copy would lack, as Docker does when it starts a container.
+    fn restore_mounted_paths(&self, remote: &RemoteFiles, outcome: &mut Outcome) {
+        for path in self.update.paths.keys().map(|path| self.update.volume.key(path)) {
+            let is_sent = outcome.edits.iter().any(|edit| edit.path == path);
+            if remote.contains_key(&path) || is_sent || path.is_empty() {
+                continue;
+            }
+            let state = FileState { kind: FileKind::Directory, mode: 0o755, ..FileState::default() };
+            outcome.edits.push(self.edit(&path, None, state.clone()));
+            // The user may yet put a file there.
+            let sent = Version { state, ..Version::default() };
+            outcome.record.files.entry(path).or_insert(FileRecord { sent: Some(sent), fetched: None });
+        }
+    }
+
+    fn record_paths(&self, record: &mut SentRecord) {
+        for (path, mounted) in &self.update.paths {
+            let known = record.paths.entry(self.update.volume.key(path)).or_default();
+            known.is_written |= mounted.is_written;
+            known.origin.clone_from(&mounted.origin);
+        }
+    }
+
+    fn edit(&self, path: &str, found: Option<&FileState>, new: FileState) -> FileEdit {
+        let is_file = |state: &FileState| state.kind == FileKind::File;
+        let local = self.update.volume.local_path(path);
+        let is_mounted = self.update.paths.contains_key(&local) || self.record.paths.contains_key(path);
+        let in_place = is_mounted && is_file(&new) && found.is_some_and(is_file);
+        FileEdit { path: path.to_owned(), old: found.cloned(), new: Some(new), in_place }
+    }
+
+    fn version(&self, file: &LocalFile) -> Version {
+        Version { state: file.state.clone(), checkout: self.update.checkout.clone(), stamp: file.stamp.clone() }
+    }
+
+    fn sent(&self, file: &LocalFile) -> FileRecord {
+        FileRecord { sent: Some(self.version(file)), fetched: None }
+    }
+
+    fn conflict(&self, paths: &[String]) -> Refusal {
+        let first = self.display(&paths[0]);
+        let first = first.display();
+        Refusal::new(
+            format!("{} changed both here and in the swarm, so nothing was sent", self.list(paths)),
+            format!(
+                "to overwrite the file here with the swarm's, run `shoal compose fetch {first}`; to overwrite the swarm's, \
+                 run `shoal compose replace {first}`; both also take a directory"
+            ),
+        )
+    }
+}
+
+impl Outcome {
+    /// Puts the deletions first, and those of a directory's entries before its own.
+    fn in_order(mut self) -> Self {
+        let (mut deletions, mut others): (Vec<_>, Vec<_>) = self.edits.into_iter().partition(|edit| edit.new.is_none());
+        deletions.reverse();
+        others.indirect_sort_by(|left, right| left.path.cmp(&right.path));
+        deletions.append(&mut others);
+        self.edits = deletions;
+        self
+    }
+}
+
+fn apply_deletion(path: &str, found: Option<&FileState>, outcome: &mut Outcome) {
+    if found.is_some() {
+        outcome.edits.push(FileEdit { path: path.to_owned(), old: found.cloned(), ..FileEdit::default() });
+    }
+    outcome.record.files.remove(path);
+}
+
+/// A service often takes over its files when it starts, and must still be able to write to them after an edit.
+fn with_owner_of(state: &FileState, found: Option<&FileState>) -> FileState {
+    match found {
+        Some(found) => FileState { uid: found.uid, gid: found.gid, ..state.clone() },
+        None => state.clone(),
+    }
+}

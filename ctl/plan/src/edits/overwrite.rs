@@ -1,0 +1,122 @@
+//! Plans `shoal compose replace` and `fetch`, which let one side's files overwrite the other's.
+
+use std::path::{Path, PathBuf};
+
+use shoal_api::types::{FileEdit, FileKind};
+
+use super::{Change, Comparison, LocalFiles, Outcome, RemoteFiles, with_owner_of};
+use crate::copies::CopyVolume;
+use crate::facts::Input;
+use crate::sent_record::{MountedPath, SentRecord};
+use crate::transfers::CopyUpdate;
+
+/// What a fetch does to the checkout. The paths are those in the volume, and a directory comes before its entries.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Fetch {
+    /// The checkout gets the copy's version of these.
+    pub taken: Vec<String>,
+    /// A service has deleted these, and the checkout loses them too.
+    pub deleted: Vec<String>,
+    /// These have edits that the next `up` can send, so they stay as they are.
+    pub unsent: Vec<String>,
+}
+
+/// Returns the parts of `volumes` that are at or below a local path.
+#[must_use]
+pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<CopyUpdate> {
+    let mut updates = Vec::new();
+    for volume in volumes {
+        let mounted: Vec<PathBuf> = match volume.record(input.swarm) {
+            Some(record) => record.paths.keys().map(|inner| volume.local_path(inner)).collect(),
+            None => vec![volume.root.clone()],
+        };
+        let inner_roots =
+            volumes.iter().map(|it| &it.root).filter(|it| **it != volume.root && it.starts_with(&volume.root));
+        let left_out: Vec<PathBuf> = inner_roots.cloned().collect();
+        let mut parts: Vec<PathBuf> = if mounted.iter().any(|it| path.starts_with(it)) {
+            vec![path.to_owned()]
+        } else {
+            mounted.into_iter().filter(|it| it.starts_with(path)).collect()
+        };
+        parts.retain(|part| left_out.iter().all(|root| !part.starts_with(root)));
+        if !parts.is_empty() {
+            let paths = parts.into_iter().map(|part| (part, MountedPath::default())).collect();
+            updates.push(CopyUpdate { left_out, ..CopyUpdate::new(input, volume, paths) });
+        }
+    }
+    updates
+}
+
+impl Comparison<'_> {
+    /// Makes the copy of the update's paths equal to the checkout. `remote` has all that is at and below them.
+    #[must_use]
+    pub fn replace(&self, remote: &RemoteFiles) -> Outcome {
+        let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
+        outcome.record.files.retain(|path, _| !self.covers(path));
+        for (path, found) in remote.iter().filter(|(path, _)| self.covers(path) && !self.local.contains_key(*path)) {
+            outcome.edits.push(FileEdit { path: path.clone(), old: Some(found.clone()), ..FileEdit::default() });
+        }
+        for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
+            let found = remote.get(path);
+            if found.is_none_or(|found| !found.has_same_content(&file.state)) {
+                outcome.edits.push(self.edit(path, found, with_owner_of(&file.state, found)));
+            }
+            outcome.record.files.insert(path.clone(), self.sent(file));
+        }
+        for (_, mounted) in outcome.record.paths.iter_mut().filter(|(path, _)| self.covers(path)) {
+            mounted.is_written = false;
+        }
+        outcome.in_order()
+    }
+
+    /// Takes the copy's version wherever a service has made a change, and for a file that the command names.
+    #[must_use]
+    pub fn fetch(&self, remote: &RemoteFiles) -> Fetch {
+        let mut fetch = Fetch::default();
+        let mut paths = self.known_paths();
+        paths.extend(remote.keys().filter(|path| self.covers(path)));
+        for path in paths {
+            let local = self.local.get(path).map(|file| &file.state);
+            let found = remote.get(path);
+            let change = self.change(path);
+            let is_named = self.update.paths.contains_key(&self.update.volume.local_path(path));
+            let is_edited = matches!(change, Change::Edited(_) | Change::Deleted);
+            let is_unsent = is_edited && !is_named && !self.is_conflict(path, change, found);
+            // An edit has put a file or a symlink in place of the directory above it.
+            let is_obstructed = fetch.unsent.iter().any(|edited| {
+                Path::new(path).starts_with(edited)
+                    && self.local.get(edited).is_none_or(|it| it.state.kind != FileKind::Directory)
+            });
+            match (local, found) {
+                (None, None) => {}
+                (Some(local), Some(found)) if local.has_same_content(found) => {}
+                _ if is_unsent || is_obstructed => fetch.unsent.push(path.clone()),
+                (_, Some(_)) => fetch.taken.push(path.clone()),
+                // The only copy of a file that was never sent is not deleted.
+                (Some(_), None) if self.base(path).is_none() => fetch.unsent.push(path.clone()),
+                (Some(_), None) => fetch.deleted.push(path.clone()),
+            }
+        }
+        fetch
+    }
+
+    /// Returns the record after a fetch, which has left the checkout with the files in `now`.
+    #[must_use]
+    pub fn after_fetch(&self, remote: &RemoteFiles, now: &LocalFiles) -> SentRecord {
+        let mut record = self.record.clone();
+        for (path, file) in now.iter().filter(|(path, _)| self.covers(path)) {
+            if remote.get(path).is_none_or(|found| !found.has_same_content(&file.state)) {
+                continue;
+            }
+            let known = record.files.entry(path.clone()).or_default();
+            // Other checkouts of the same commit have the file that was here, and it is not their edit.
+            if known.sent.is_none() {
+                known.sent = self.local.get(path).map(|before| self.version(before));
+            }
+            let is_as_sent = known.sent.as_ref().is_some_and(|sent| self.is_same(file, sent));
+            known.fetched = if is_as_sent { None } else { Some(self.version(file)) };
+        }
+        record.files.retain(|path, _| !self.covers(path) || remote.contains_key(path) || now.contains_key(path));
+        record
+    }
+}
