@@ -48,3 +48,6 @@ pub use refusal::Refusal;
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
 pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, SentRecord, Version};
 pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, TOP, Transfers};
+
+#[cfg(test)]
+mod tests;

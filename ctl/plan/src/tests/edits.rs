@@ -1,0 +1,231 @@
+//! What an edit does to the swarm's copy.
+
+use shoal_api::types::{FileEdit, FileKind, FileState, Timestamp};
+use shoal_collections::SortedMap;
+
+use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles, infer_record};
+use crate::*;
+
+/// Contents by name, in the mounted directory `./data`.
+type Files = SortedMap<String, String>;
+
+/// Reads a list such as `a=1 b=2`.
+fn files(text: &str) -> Files {
+    text.split(' ').filter_map(|it| it.split_once('=')).map(|(name, content)| (name.into(), content.into())).collect()
+}
+
+fn states(files: &Files) -> RemoteFiles {
+    let file = |content: &String| FileState { content: content.clone(), mode: 0o644, ..FileState::default() };
+    let mut states: RemoteFiles = files.iter().map(|(name, it)| (format!("files/data/{name}"), file(it))).collect();
+    states
+        .insert("files/data".to_owned(), FileState { kind: FileKind::Directory, mode: 0o755, ..FileState::default() });
+    states
+}
+
+fn local(files: &Files) -> LocalFiles {
+    states(files).into_iter().map(|(path, state)| (path, LocalFile { state, ..LocalFile::default() })).collect()
+}
+
+/// The swarm's copy of `./data`.
+struct Copy {
+    directory: Directory,
+    update: CopyUpdate,
+    record: SentRecord,
+    files: Files,
+}
+
+impl Copy {
+    fn filled_with(text: &str) -> Self {
+        let directory = Directory { stack: "shop".into(), path: "/p/shop".into() };
+        let update = CopyUpdate {
+            volume: CopyVolume::new(&directory, &directory.path),
+            paths: SortedMap::from([("/p/shop/data".into(), MountedPath::default())]),
+            left_out: Vec::new(),
+            needs_fill: false,
+            checkout: "first".to_owned(),
+            first_mounted_at: None,
+        };
+        let mut copy = Self { directory, update, record: SentRecord::default(), files: Files::new() };
+        copy.up(&files(text)).unwrap();
+        copy
+    }
+
+    fn compare<'a>(&'a self, local: &'a LocalFiles) -> Comparison<'a> {
+        Comparison { directory: &self.directory, update: &self.update, record: &self.record, local }
+    }
+
+    fn apply(&mut self, edits: Vec<FileEdit>) {
+        let before = states(&self.files);
+        for FileEdit { path, old, new, .. } in edits {
+            let Some(name) = path.strip_prefix("files/data/") else { continue };
+            assert_eq!(old.as_ref(), before.get(&path));
+            self.files.remove(name);
+            self.files.extend(new.map(|new| (name.to_owned(), new.content)));
+        }
+    }
+
+    fn up(&mut self, checkout: &Files) -> Result<(), Refusal> {
+        self.send(&local(checkout))
+    }
+
+    fn send(&mut self, local: &LocalFiles) -> Result<(), Refusal> {
+        let comparison = self.compare(local);
+        let examined = comparison.paths_to_examine();
+        let mut remote = states(&self.files);
+        remote.retain(|path, _| examined.contains(path));
+        let outcome = comparison.send(&remote)?;
+        self.apply(outcome.edits);
+        self.record = outcome.record;
+        Ok(())
+    }
+
+    fn fetch(&mut self, checkout: &mut Files) {
+        let before = local(checkout);
+        let remote = states(&self.files);
+        let fetch = self.compare(&before).fetch(&remote);
+        for path in fetch.taken.iter().chain(&fetch.deleted) {
+            let name = path.trim_start_matches("files/data/");
+            checkout.remove(name);
+            checkout.extend(self.files.get(name).map(|content| (name.to_owned(), content.clone())));
+        }
+        self.record = self.compare(&before).after_fetch(&remote, &local(checkout));
+    }
+}
+
+#[test]
+fn an_edit_is_applied_unless_a_service_has_changed_the_same_file() {
+    let conflict = "./data/a changed both here and in the swarm, so nothing was sent";
+    for (by_service, by_user, expected) in [
+        ("a=1 b=1", "a=2 c=1", Ok("a=2 c=1")),
+        ("a=9 s=9", "a=1 b=1 c=1", Ok("a=9 c=1 s=9")),
+        ("a=2", "a=2", Ok("a=2")),
+        ("a=9 b=1", "a=2 b=2", Err(conflict)),
+        ("a=9 b=1", "b=1", Err(conflict)),
+        ("b=1", "a=2 b=1", Err(conflict)),
+        ("a=1 b=1 c=9", "a=1 b=1 c=1", Err("./data/c changed both here and in the swarm, so nothing was sent")),
+    ] {
+        let mut copy = Copy::filled_with("a=1 b=1");
+        copy.files = files(by_service);
+        let outcome = copy.up(&files(by_user)).map(|()| copy.files.clone()).map_err(|refusal| refusal.problem);
+        assert_eq!(outcome, expected.map(files).map_err(str::to_owned), "{by_service} and {by_user}");
+    }
+}
+
+#[test]
+fn a_file_is_deleted_only_by_a_checkout_that_had_it() {
+    let mut copy = Copy::filled_with("ignored=1 tracked=1");
+    copy.send(&LocalFiles::new()).unwrap();
+    assert_eq!(copy.files, files("ignored=1 tracked=1"));
+    copy.update.checkout = "second".to_owned();
+    copy.up(&files("tracked=1")).unwrap();
+    copy.up(&files("")).unwrap();
+    assert_eq!(copy.files, files("ignored=1"));
+}
+
+#[test]
+fn a_fetch_resolves_a_conflict_and_keeps_the_other_edits() {
+    let mut copy = Copy::filled_with("a=1 b=1 c=1");
+    copy.files = files("a=9 b=1 s=9");
+    let mut checkout = files("a=2 b=2 c=1 new=1");
+    copy.fetch(&mut checkout);
+    assert_eq!(checkout, files("a=9 b=2 new=1 s=9"));
+    copy.up(&files("a=3 b=2 new=1")).unwrap();
+    assert_eq!(copy.files, files("a=3 b=2 new=1 s=9"));
+}
+
+#[test]
+fn a_fetch_does_not_turn_another_checkouts_seed_into_an_edit() {
+    let mut copy = Copy::filled_with("db=seed");
+    copy.files = files("db=rows");
+    copy.fetch(&mut files("db=seed"));
+    copy.update.checkout = "second".to_owned();
+    copy.up(&files("db=seed")).unwrap();
+    copy.up(&files("db=other")).unwrap_err();
+    assert_eq!(copy.files, files("db=rows"));
+}
+
+#[test]
+fn a_replacement_makes_the_copy_equal_to_the_checkout() {
+    let mut copy = Copy::filled_with("a=1");
+    copy.files = files("a=9 s=9");
+    let checkout = files("a=2 b=1");
+    let outcome = copy.compare(&local(&checkout)).replace(&states(&copy.files));
+    copy.apply(outcome.edits);
+    copy.record = outcome.record;
+    assert_eq!(copy.files, checkout);
+    assert!(copy.compare(&local(&checkout)).edited_paths().is_empty());
+}
+
+#[test]
+fn an_edit_keeps_the_owner_and_the_mode_that_a_service_has_set() {
+    let mut copy = Copy::filled_with("a=1");
+    copy.update.paths.insert("/p/shop/data/a".into(), MountedPath::default());
+    let mut remote = states(&copy.files);
+    let changed = remote.get_mut("files/data/a").unwrap();
+    changed.uid = 999;
+    changed.mode = 0o600;
+    let edits = copy.compare(&local(&files("a=2"))).send(&remote).unwrap().edits;
+    let [FileEdit { new: Some(new), in_place: true, .. }] = &edits[..] else { panic!("{edits:?}") };
+    assert_eq!((new.content.as_str(), new.uid, new.mode), ("2", 999, 0o600));
+}
+
+#[test]
+fn without_a_record_only_times_can_prove_that_a_side_is_unchanged() {
+    let filled_at: Timestamp = serde_json::from_str("\"1970-01-01T00:01:00Z\"").unwrap();
+    for (changed_here, changed_there, expected) in
+        [(10, 10, Some("remote")), (10, 90, Some("remote")), (90, 10, Some("local")), (90, 90, None)]
+    {
+        let mut copy = Copy::filled_with("a=remote");
+        let mut local = local(&files("a=local"));
+        local.values_mut().for_each(|file| file.changed_at = changed_here * 1_000_000_000);
+        let mut remote = states(&copy.files);
+        remote.values_mut().for_each(|file| file.modified = changed_there);
+        copy.record = infer_record(&copy.update, &local, &remote, filled_at);
+        assert_eq!(copy.send(&local).ok().map(|()| copy.files["a"].as_str()), expected);
+    }
+}
+
+/// Two checkouts edit, send and fetch at random, while a service writes values of its own.
+#[test]
+fn what_a_service_has_written_is_lost_only_to_an_edit_of_its_fetched_value() {
+    for seed in 1..300_u64 {
+        let mut state = seed;
+        let mut draw = |count: u64| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (state >> 33) % count
+        };
+        let mut copy = Copy::filled_with("f0=seed f1=seed");
+        let mut checkouts = [copy.files.clone(), copy.files.clone()];
+        let mut fetched = [Vec::new(), Vec::new()];
+        for step in 0..40 {
+            let user = draw(2) as usize;
+            let name = format!("f{}", draw(3));
+            copy.update.checkout = user.to_string();
+            match draw(6) {
+                0 => drop(copy.files.insert(name, format!("service {step}"))),
+                1 => drop(checkouts[user].insert(name, format!("user {step}"))),
+                2 => drop(checkouts[user].remove(&name)),
+                3 => {
+                    copy.fetch(&mut checkouts[user]);
+                    fetched[user].extend(checkouts[user].values().cloned());
+                }
+                _ => {
+                    let before = copy.files.clone();
+                    let _conflict = copy.up(&checkouts[user]);
+                    for (name, written) in before.iter().filter(|(_, it)| it.starts_with("service")) {
+                        let is_edited = fetched[user].contains(written) && checkouts[user].contains_key(name);
+                        assert!(copy.files.get(name) == Some(written) || is_edited, "seed {seed}, step {step}");
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn the_record_keeps_its_stored_form() {
+    let stored = r#"{"paths":{"files/data":{"is_written":true,"origin":"12ab/data"}},"files":{"files/data/a":{"sent":{"state":{"Kind":"file","Content":"00ff","Size":2,"Mode":420,"UID":1000,"GID":100,"Modified":7},"checkout":"12ab","stamp":"1-2-3-4"},"fetched":{"state":{"Kind":"symlink","Content":"b","Mode":511,"Modified":8},"checkout":"34cd"}}}}"#;
+    let record: SentRecord = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+    assert_eq!(RECORD_PATH, ".shoal-sent.json");
+}

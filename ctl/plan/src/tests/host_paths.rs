@@ -1,0 +1,82 @@
+//! Which node a host path leads to.
+
+use shoal_api::types::{HostPath, NodeHostPaths};
+use shoal_syntax::label::HOME_PATHS_ON;
+
+use super::fake::World;
+
+const DB: &str = "db: {volumes: [/srv/db:/d]}";
+
+/// Gives the answers of the nodes `a` and `b`: `-` for nothing, `empty`, `down`, or the identity of a directory with data.
+fn with_answers(mut world: World, answers: [&str; 2]) -> World {
+    for (id, answer) in ["a", "b"].into_iter().zip(answers) {
+        let mut node =
+            NodeHostPaths { node_id: id.to_owned(), hostname: format!("host-{id}"), ..NodeHostPaths::default() };
+        match answer {
+            "-" => {}
+            "down" => node.error = "it is down".to_owned(),
+            "empty" => {
+                drop(node.paths.insert("/srv/db".to_owned(), HostPath { is_empty: true, identity: id.to_owned() }))
+            }
+            _ => {
+                drop(node.paths.insert("/srv/db".to_owned(), HostPath { is_empty: false, identity: answer.to_owned() }))
+            }
+        }
+        world.swarm.host_paths.push(node);
+    }
+    world
+}
+
+/// Returns the node that the service is sent to, `any`, or the refusal.
+fn place(mut world: World, services: &str) -> String {
+    match world.up(services) {
+        mounts if mounts == "/srv/db" => {
+            world.spec("db").labels.get(HOME_PATHS_ON).map_or("any", String::as_str).to_owned()
+        }
+        refusal => refusal,
+    }
+}
+
+#[test]
+fn a_service_goes_to_the_one_node_that_has_its_path() {
+    let two_places = "shop_db mounts /srv/db, which has data on host-a and on host-b";
+    for (answers, elsewhere, on_node) in [
+        (["-", "-"], "any", "any"),
+        (["-", "1"], "b", "b"),
+        (["empty", "1"], "b", "b"),
+        (["-", "empty"], "b", "b"),
+        (["empty", "empty"], "any", "any"),
+        (["1", "1"], "any", "any"),
+        (["1", "2"], two_places, "any"),
+        (["1", "down"], "a", "a"),
+        (["-", "down"], "shop_db mounts /srv/db, which may be on host-b: it is down", "any"),
+    ] {
+        assert_eq!(place(with_answers(World::elsewhere(), answers), DB), elsewhere, "{answers:?}");
+        assert_eq!(place(with_answers(World::on_node(), answers), DB), on_node, "{answers:?}");
+    }
+}
+
+#[test]
+fn a_constraint_chooses_among_the_nodes() {
+    let services = "db: {volumes: [/srv/db:/d], deploy: {placement: {constraints: [node.hostname==host-b]}}}";
+    assert_eq!(place(with_answers(World::elsewhere(), ["1", "2"]), services), "any");
+}
+
+#[test]
+fn data_apart_from_the_home_is_refused() {
+    let mut world = World::elsewhere();
+    world.up("db: {volumes: [named:/n]}");
+    let refusal = place(with_answers(world, ["-", "1"]), DB);
+    assert_eq!(refusal, "shop_db mounts /srv/db, which has data on host-b, but its other data is on host-a");
+}
+
+#[test]
+fn a_path_that_was_found_is_not_taken_for_another_checkouts() {
+    let mut world = with_answers(World::elsewhere(), ["-", "1"]);
+    world.up(DB);
+    let first = world.request.clone();
+    world.swarm.host_paths.clear();
+    world.up(DB);
+    assert_eq!(world.request, first);
+    assert_eq!(world.up("db: {volumes: [./db:/d]}"), "shop_files-project:files/db");
+}

@@ -1,0 +1,198 @@
+//! When containers and anonymous volumes are kept, and what a one-off task mounts.
+
+use shoal_api::types::{RestartCondition, Task, TaskState, UpdateOrder};
+use shoal_syntax::label::{COMPOSE_CONTAINER, SENT_PATHS, STOPPED};
+
+use super::fake::World;
+use crate::one_off::{add_template, choose_parent};
+use crate::spec::{container, mounts};
+use crate::*;
+
+const APP: &str = "app: {volumes: [./conf:/c:ro]}";
+
+fn app() -> Names {
+    Names::from_iter(["shop_app".to_owned()])
+}
+
+fn identity(world: &World) -> Option<String> {
+    container(world.spec("app")).unwrap().labels.get(COMPOSE_CONTAINER).cloned()
+}
+
+fn exit(world: &mut World) {
+    let mut task = Task { service_id: "shop_app".to_owned(), slot: 1, ..Task::default() };
+    task.status.state = TaskState::Failed;
+    world.swarm.tasks.push(task);
+}
+
+#[test]
+fn a_container_is_kept_until_compose_would_recreate_it() {
+    let mut world = World::on_node();
+    world.up(APP);
+    let first = identity(&world);
+    let spec = world.spec("app");
+    assert_eq!(spec.task_template.restart_policy.as_ref().unwrap().condition, RestartCondition::None);
+    assert_eq!(spec.update_config.as_ref().unwrap().order, UpdateOrder::StopFirst);
+    assert_eq!(container(spec).unwrap().labels["com.docker.compose.service"], "app");
+
+    world.disk.version += 1;
+    world.up("app: {volumes: [../shop/conf:/c:ro], scale: 2}");
+    assert_eq!(identity(&world), first);
+    world.intent.recreate = Recreate::Forced(app());
+    world.up(APP);
+    let forced = identity(&world);
+    assert_ne!(forced, first);
+    world.intent.recreate = Recreate::Never;
+    world.up("app: {command: other}");
+    assert_eq!(identity(&world), forced);
+    world.intent.recreate = Recreate::Changed;
+    world.up("app: {command: other}");
+    assert_ne!(identity(&world), forced);
+}
+
+#[test]
+fn up_leaves_a_container_of_compose_alone_until_it_changes() {
+    let mut world = World::on_node();
+    world.up(APP);
+    let first = world.request.clone();
+    world.intent.meaning = Meaning::Swarm;
+    world.up(APP);
+    assert_eq!(world.request, first);
+    world.up("app: {command: other}");
+    assert_eq!(identity(&world), None);
+    assert_eq!(world.spec("app").task_template.restart_policy.as_ref().unwrap().condition, RestartCondition::OnFailure);
+}
+
+#[test]
+fn an_older_node_keeps_the_life_cycle_of_a_swarm() {
+    let mut world = World::on_node();
+    world.swarm.nodes[1].description.engine.format_version = 16;
+    world.up(APP);
+    assert_eq!(identity(&world), None);
+    assert!(!world.spec("app").labels.contains_key(SENT_PATHS));
+}
+
+#[test]
+fn an_exited_container_is_started_only_if_it_is_selected() {
+    let mut world = World::on_node();
+    let services = format!("{APP}\nother: {{}}");
+    world.up(&services);
+    assert!(world.request.options.recreate.is_empty());
+    exit(&mut world);
+    world.up(&services);
+    assert_eq!(world.request.options.recreate, ["shop_app"]);
+    world.disk.version += 1;
+    world.intent.selected = Some(Names::from_iter(["shop_other".to_owned()]));
+    assert_eq!(world.up(&services), "");
+}
+
+#[test]
+fn no_start_leaves_only_new_containers_stopped() {
+    let mut world = World::on_node();
+    world.up(APP);
+    world.intent.leaves_stopped = true;
+    world.up(&format!("{APP}\nother: {{}}"));
+    assert!(!world.spec("app").labels.contains_key(STOPPED) && world.spec("other").labels.contains_key(STOPPED));
+}
+
+#[test]
+fn edits_reach_a_service_whose_definition_is_not_released() {
+    let mut world = World::on_node();
+    world.up(APP);
+    let first = identity(&world);
+    world.disk.version += 1;
+    world.intent.selected = Some(Names::new());
+    let changed = "app: {command: other}";
+    let stack = world.read(changed);
+    let unsent =
+        Deployment::unsent(Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk });
+    assert_eq!(unsent, [Unsent::Edited { service: "shop_app".to_owned(), path: "./conf".into() }]);
+    world.up(changed);
+    assert!(mounts(world.spec("app")).all(|mount| mount.source.ends_with("@1")) && identity(&world) == first);
+
+    world.directory = "/q/shop";
+    assert_eq!(world.up(APP), "");
+}
+
+#[test]
+fn a_label_cannot_make_the_client_send_another_path() {
+    let mut world = World::on_node();
+    world.up(APP);
+    let label = world.swarm.services[0].spec.labels.get_mut(SENT_PATHS).unwrap();
+    *label = label.replace("./conf", "./data");
+    world.intent.selected = Some(Names::new());
+    assert_eq!(world.up(APP), "");
+}
+
+#[test]
+fn an_anonymous_volume_is_new_after_down_and_on_request() {
+    let mut world = World::on_node();
+    let name = |world: &mut World| {
+        world.up("app: {volumes: [/cache]}");
+        mounts(world.spec("app")).next().unwrap().source.clone()
+    };
+    let first = name(&mut world);
+    assert_eq!(name(&mut world), first);
+    world.down();
+    let second = name(&mut world);
+    assert!(second != first && world.says("the earlier data stays in shop_app-cache-"));
+    world.intent.renewed = app();
+    let third = name(&mut world);
+    assert!(third != first && third != second);
+    world.down();
+    world.intent = Intent::default();
+    assert_eq!(name(&mut world), third);
+}
+
+/// Plans a run of `app` with its dependencies, and returns its parent or the refusal.
+fn run(world: &mut World, services: &str) -> String {
+    let mut stack = world.read(services);
+    let template = add_template(&mut stack, "shop_app", "0").unwrap();
+    let mut selected = Names::from_iter([template.clone()]);
+    select::add_dependencies(&stack, &mut selected);
+    world.intent = Intent {
+        meaning: Meaning::Compose,
+        selected: Some(selected),
+        one_off: Some(template.clone()),
+        ..Intent::default()
+    };
+    if let Err(refusals) = world.plan(&stack, &[]) {
+        return refusals[0].problem.clone();
+    }
+    let parent = choose_parent(&mut world.request, &template, "shop_app", &world.swarm, &[]);
+    format!("{} {}", parent.service, parent.differences.fresh_volumes)
+}
+
+#[test]
+fn a_run_uses_the_deployed_service_only_if_it_has_the_mounts_of_the_files() {
+    let deployed = "app: {volumes: [named:/n, /cache, ./conf:/c:ro], environment: [A=1]}";
+    for (services, expected) in [
+        (deployed.to_owned(), "shop_app true"),
+        (deployed.replace("A=1", "A=2"), "shop_app true"),
+        (deployed.replace("A=1", "B=1"), "shop_app-run-0 false"),
+        (deployed.replace("named", "scratch"), "shop_app-run-0 false"),
+        (deployed.replace("./conf:/c:ro", "./data:/c"), "shop_app-run-0 false"),
+    ] {
+        let mut world = World::elsewhere();
+        world.up(deployed);
+        world.disk.version += 1;
+        assert_eq!(run(&mut world, &services), expected, "{services}");
+    }
+}
+
+#[test]
+fn a_run_does_not_reach_other_data_through_a_dependency() {
+    let services = "app: {depends_on: [db]}\ndb: {volumes: [named:/n]}";
+    let mut world = World::elsewhere();
+    world.intent.meaning = Meaning::Swarm;
+    world.up(services);
+    let deployed = world.spec("db").clone();
+    assert_eq!(run(&mut world, services), "shop_app false");
+    assert_eq!(*world.spec("db"), deployed);
+    let test = services.replace("named", "scratch");
+    assert_eq!(run(&mut world, &test), "service db has other data at /n than these files name");
+
+    let mut world = World::elsewhere();
+    world.up(services);
+    assert_eq!(run(&mut world, &test), "shop_app-run-0 false");
+    assert_eq!(mounts(world.spec("db")).next().unwrap().source, "shop_scratch");
+}
