@@ -21,6 +21,7 @@ use crate::escape;
 use daemon_text::{command_code, image_hint, swarm_hint};
 pub(crate) use flag::{FlagError, PairError, SubnetError};
 pub(crate) use shoal_compose::StackError;
+use shoal_plan::Refusal;
 pub(crate) use template::TemplateError;
 pub(crate) use transport::{AddressOrigin, FrameError, HostError};
 
@@ -208,6 +209,19 @@ pub(crate) enum Operation {
     CaRotation,
     #[error("the host is left as it is; `shoal node ls` shows whether it is in maintenance")]
     Hosts,
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        Self::usage(refusal.problem, refusal.fix)
+    }
+}
+
+impl From<Vec<Refusal>> for Error {
+    fn from(refusals: Vec<Refusal>) -> Self {
+        let errors = refusals.into_iter().map(Self::from).collect();
+        Self::all(errors).err().unwrap_or(Self::Several(Vec::new()))
+    }
 }
 
 impl Error {

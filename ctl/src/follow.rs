@@ -60,8 +60,12 @@ impl Follow {
 
     /// Waits until the next poll is due.
     pub(crate) async fn pause(&mut self) -> Result<(), Error> {
+        self.pause_for(POLL_INTERVAL).await
+    }
+
+    pub(crate) async fn pause_for(&mut self, duration: Duration) -> Result<(), Error> {
         tokio::select! {
-            () = sleep(POLL_INTERVAL) => Ok(()),
+            () = sleep(duration) => Ok(()),
             _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),
         }
     }

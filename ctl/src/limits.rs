@@ -213,15 +213,6 @@ pub(crate) const CONCURRENT_BUILDS_MAX: usize = 4;
 /// The images of a stack that are looked up at once.
 pub(crate) const CONCURRENT_LOOKUPS_MAX: usize = 16;
 
-/// The size of a project's file that travels as a config or a secret. A larger one becomes an image, because the managers
-/// hold every version that a revision uses in memory.
-pub(crate) const INLINE_FILE_BYTES_MAX: u64 = 128 << 10;
-/// The total size of those files: a quarter of a release, which leaves room for base64, the specs and other secrets.
-pub(crate) const INLINE_FILES_BYTES_MAX: u64 = 1 << 20;
-/// Their number: half of the secrets and configs that a task can have.
-pub(crate) const INLINE_FILES_MAX: usize = 128;
-/// The length of a secret's or config's name that the managers accept.
-pub(crate) const SECRET_OR_CONFIG_NAME_LENGTH_MAX: usize = 64;
 /// The start of a project's file that tells whether it is text, and from which its time in an image is derived.
 pub(crate) const PROJECT_FILE_HEAD_BYTES: u64 = 4 << 20;
 
@@ -256,3 +247,9 @@ pub(crate) const LOG_DRAIN_WAIT: Duration = Duration::from_secs(10);
 
 /// How long `down --volumes` waits for nodes to remove the containers of ended tasks, and to retire standby copies.
 pub(crate) const VOLUME_RELEASE_WAIT: Duration = Duration::from_secs(20);
+/// The longest tick of the clock from which file systems take their times, with a margin. Linux's is at most 10 ms.
+pub(crate) const FILE_TIME_RESOLUTION: Duration = Duration::from_millis(50);
+/// How long `ps` and `exec` may take to look for edits that are not sent. They must work while a home hangs.
+pub(crate) const UNSENT_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first pause while a release is watched. Later ones grow to `POLL_INTERVAL`, so a quick release ends promptly.
+pub(crate) const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(15);

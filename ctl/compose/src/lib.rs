@@ -82,8 +82,6 @@ pub struct Stack {
     pub fail_fast: Vec<String>,
     /// In a project: the bind mounts of all services, also of those in `inactive_services`.
     pub binds: Vec<DeclaredBind>,
-    /// `shoal compose` releases it, so a new service without a restart policy may complete.
-    pub has_compose_defaults: bool,
     /// The caller's environment, and the variables of `--env-file`.
     pub variables: SortedMap<String, String>,
 }

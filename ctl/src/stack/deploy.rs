@@ -4,19 +4,18 @@ use std::pin::pin;
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use shoal_api::types::Revision;
+use shoal_api::types::{ReleaseOptions, Revision};
 use shoal_compose::{Dialect, Stack};
-use shoal_plan::{Intent, Recreate};
+use shoal_plan::{Intent, Meaning, Recreate, describe_homes};
 use shoal_syntax::reason::ErrorCode;
 
-use super::images::{self, ImageFlags};
+use super::images::ImageFlags;
 use super::load::FileFlags;
 use super::members::StackObjects;
 use super::name::name;
+use super::prepare::{Preparation, Prepared};
 use super::release::{self, ReleaseFlags, revisions_path};
-use super::select;
-use super::state::State;
-use super::{networks, one_by_one, request, wait};
+use super::{one_by_one, wait};
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::follow::Follow;
 use crate::limits::CONCURRENT_WATCHES_MAX;
@@ -68,37 +67,64 @@ pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Erro
 
 impl DeployFlags {
     pub(super) async fn run(&self, client: &Client, stack: &Stack, is_atomic: bool) -> Result<u8, Error> {
-        let flags = &self.release;
-        let recreate = match &self.intent.recreate {
-            Recreate::Forced(names) => names.iter().cloned().collect(),
-            Recreate::Changed | Recreate::Never => Vec::new(),
-        };
-        let options = flags.options(client, is_atomic, recreate).await?;
-        let known = StackObjects::fetch(client, &stack.name).await?;
-        let mut part = self.intent.selected.as_ref().map_or_else(|| stack.clone(), |names| select::part(stack, names));
-        select::drop_absent_dependencies(&mut part, stack, &known);
-        let mut request = request::prepare(client, &part, &known).await?;
-        request.services.retain(|service| !request.keep.contains(&service.spec.name));
-        request.prune = self.prune;
-        request.options = options;
-        let state = State::plan(client, stack, &known).await?;
-        if stack.dialect == Dialect::Project {
-            networks::drop_static_addresses(&mut request, &known, !state.has_plan());
+        let is_forced = matches!(self.intent.recreate, Recreate::Forced(_));
+        let options = self.release.options(client, is_atomic, is_forced).await?;
+        let prepared = self.preparation(client).run(stack).await?;
+        self.submit(client, stack, prepared, options).await
+    }
+
+    pub(super) fn preparation<'a>(&'a self, client: &'a Client) -> Preparation<'a> {
+        Preparation {
+            client,
+            intent: &self.intent,
+            images: &self.images,
+            prune: self.prune,
+            is_dry_run: self.release.dry_run,
+            quiet: self.release.wait.quiet,
         }
-        let mut built = images::build(client, &part, flags.dry_run, flags.wait.quiet).await?;
-        self.images.pin_present(client, &part, &known, &mut built).await?;
-        let volumes = self.images.pin(client, &mut request, &known, built, state.has_plan()).await?;
-        state.apply(client, &mut request, &volumes, flags.wait.quiet).await?;
+    }
+
+    /// Returns the options of Compose's release in place of `atomic`, if the command and the swarm allow that.
+    fn adjust_options(&self, atomic: ReleaseOptions, prepared: &Prepared) -> ReleaseOptions {
+        let recreate = prepared.request.options.recreate.clone();
+        let Some(swarm) = prepared.swarm.as_ref().filter(|_| self.intent.meaning == Meaning::Compose) else {
+            return ReleaseOptions { recreate, ..atomic };
+        };
+        if !swarm.is_current() {
+            note(&format!(
+                "WARNING: services have a swarm's life cycle, and not Compose's, until you {}",
+                swarm.upgrade_advice()
+            ));
+        }
+        if swarm.is_current() && !self.release.asks_for_revert() {
+            ReleaseOptions { compose: true, dry_run: atomic.dry_run, recreate, ..ReleaseOptions::default() }
+        } else {
+            ReleaseOptions { recreate, ..atomic }
+        }
+    }
+
+    /// Sends a prepared release, and waits for it as the flags say.
+    pub(super) async fn submit(
+        &self,
+        client: &Client,
+        stack: &Stack,
+        mut prepared: Prepared,
+        options: ReleaseOptions,
+    ) -> Result<u8, Error> {
+        let flags = &self.release;
+        let is_atomic = options.atomic;
+        prepared.request.options = self.adjust_options(options, &prepared);
+        let Prepared { request, known, swarm, orphans } = prepared;
         let call = client.post(revisions_path(&stack.name), "release the stack").json(&request);
         let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if is_atomic || flags.dry_run {
-            if !self.prune {
-                known.orphans(&request).for_each(|service| {
-                    note(&format!("Service {} is not in the files; --prune removes it", service.spec.name))
-                });
+            for orphan in orphans.iter().filter(|_| !self.prune) {
+                note(&format!("Service {orphan} is not in the files; --prune removes it"));
             }
             let revision = admitted?;
-            state.report(&revision, flags.wait.quiet);
+            if let Some(swarm) = swarm.filter(|_| !flags.wait.quiet) {
+                describe_homes(stack, &revision.homes, &swarm).iter().for_each(|line| note(line));
+            }
             wait::within(self.wait_timeout, &stack.name, self.follow(client, revision)).await?;
             return Ok(EXIT_SUCCESS);
         }

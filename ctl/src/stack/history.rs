@@ -101,7 +101,7 @@ fn row(revision: &Revision) -> Row {
 
 pub(super) async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
     let request =
-        RollbackRequest { options: args.release.options(client, true, Vec::new()).await?, revision: args.revision };
+        RollbackRequest { options: args.release.options(client, true, false).await?, revision: args.revision };
     let revision = request_rollback(client, &args.stack, &request).await?;
     note(&format!(
         "A {} runs no job or pre_start step, and data changes are not undone.",

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::transport::{Client, Filters};
 
 /// All objects of one stack.
+#[derive(Default)]
 pub(super) struct StackObjects {
     pub(super) services: Vec<Service>,
     pub(super) secrets: Vec<Secret>,

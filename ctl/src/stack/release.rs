@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::follow::{Follow, WaitFlags};
-use crate::limits::RELEASE_MONITOR;
+use crate::limits::{FIRST_POLL_INTERVAL, POLL_INTERVAL, RELEASE_MONITOR};
 use crate::output::console::{note, print_line};
 use crate::output::screen::{Line, Screen};
 use crate::service::print_task_tail;
@@ -58,7 +58,7 @@ impl ReleaseFlags {
         &self,
         client: &Client,
         atomic: bool,
-        recreate: Vec<String>,
+        is_forced: bool,
     ) -> Result<ReleaseOptions, Error> {
         let dry_run = self.dry_run;
         if self.keep_secrets {
@@ -67,7 +67,7 @@ impl ReleaseFlags {
             }
             require_version(client, KEEP_SECRETS_VERSION, "keep the secrets").await?;
         }
-        if !recreate.is_empty() {
+        if is_forced {
             require_version(client, COMPOSE_OPTIONS_VERSION, "recreate unchanged services").await?;
         } else if self.keeps_failed {
             require_version(client, COMPOSE_OPTIONS_VERSION, "release the project as Compose does").await?;
@@ -78,16 +78,20 @@ impl ReleaseFlags {
                 atomic,
                 keep_secrets: self.keep_secrets,
                 keep_failed: self.keeps_failed,
-                recreate,
-                compose: false,
                 monitor: self.monitor().0.unsigned_abs(),
                 timeout: self.timeout.map_or(0, |time| time.0.unsigned_abs()),
+                ..ReleaseOptions::default()
             });
         }
         if self.monitor.is_some() {
             return Err(Error::usage("--monitor applies only to an atomic release", "add --atomic"));
         }
         Ok(ReleaseOptions { dry_run, ..ReleaseOptions::default() })
+    }
+
+    /// Returns whether a flag is about the revert of a failed release, which Compose does not have.
+    pub(super) fn asks_for_revert(&self) -> bool {
+        self.monitor.is_some() || self.timeout.is_some() || self.keep_secrets
     }
 
     fn monitor(&self) -> Nanoseconds {
@@ -139,8 +143,9 @@ impl ReleaseFlags {
 
     async fn watch(&self, client: &Client, mut revision: Revision, screen: Screen) -> Result<Revision, Error> {
         let mut follow = Follow::new(Operation::Release { stack: revision.stack.clone() }, screen)?;
+        let started = Instant::now();
         while revision.state.is_active() && !self.is_ready_enough(&revision) {
-            follow.pause().await?;
+            follow.pause_for((started.elapsed() / 16).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL)).await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
             let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(&revision);
             for service in &revision.services {

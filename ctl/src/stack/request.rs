@@ -3,8 +3,7 @@
 mod environment;
 
 use shoal_api::types::{
-    NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, RestartCondition, RestartPolicy, Secret,
-    SecretSpec, ServiceMode, ServiceSpec,
+    NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, Secret, SecretSpec, ServiceMode, ServiceSpec,
 };
 use shoal_collections::SortedMap;
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
@@ -38,17 +37,6 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         let mut spec = service.spec.clone();
         spec.task_template.container_spec.get_or_insert_default().env =
             environment::of_service(service, stack, &mut reader)?;
-        // Compose leaves such a service stopped once it has succeeded, and `shoal up` restarts it. Neither changes the
-        // other's choice, which would replace the tasks.
-        let may_complete = match known.service(&spec.name).map(|known| &known.spec.task_template.restart_policy) {
-            Some(Some(policy)) => stack.has_compose_defaults || policy.condition == RestartCondition::OnFailure,
-            Some(None) => false,
-            None => stack.has_compose_defaults,
-        };
-        if service.lacks_restart && may_complete {
-            let policy = RestartPolicy { condition: RestartCondition::OnFailure, ..RestartPolicy::default() };
-            spec.task_template.restart_policy.get_or_insert(policy);
-        }
         // The mode of an existing service cannot change.
         if service.is_implied_job && known.service(&spec.name).is_some_and(|known| known.spec.mode.replicated.is_some())
         {

@@ -20,7 +20,7 @@ use crate::stack::members::stack_services;
 use crate::stack::order::{conditions, stages};
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{Ending, change, end_services};
-use crate::stack::{select, wait};
+use crate::stack::{edits, select, wait};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -80,7 +80,8 @@ pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Clie
     report_missing(&deployed);
     let Deployed { stack, names, .. } = &deployed;
     let start = async {
-        start_services(client, stack, names).await?;
+        edits::send(client, project, names).await?;
+        start_in_order(client, stack, names, &|_, dependency| names.contains(dependency)).await?;
         if args.wait { readiness::until_ready(client, stack, names, Goal::Healthy).await } else { Ok(()) }
     };
     wait::within(args.wait_timeout, stack, start).await?;
@@ -106,7 +107,9 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         change(client, &job, &|spec| start_spec(spec, true)).await?;
     }
     let names = services.iter().map(|service| service.spec.name.clone()).collect();
+    edits::check(client, project, &names).await?;
     end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
+    edits::send(client, project, &names).await?;
     start_in_order(client, &deployed.stack, &names, &passes_restart).await?;
     Ok(EXIT_SUCCESS)
 }
@@ -120,10 +123,6 @@ fn report_missing(deployed: &Deployed) {
 }
 
 /// Starts those of the named services that are stopped or have exited, each once its dependencies' conditions hold.
-pub(super) async fn start_services(client: &Client, stack: &str, names: &Names) -> Result<(), Error> {
-    start_in_order(client, stack, names, &|_, dependency| names.contains(dependency)).await
-}
-
 async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awaits<'_>) -> Result<(), Error> {
     let all = stack_services(client, stack).await?;
     let selected = all.iter().filter(|service| names.contains(&service.spec.name)).cloned().collect();

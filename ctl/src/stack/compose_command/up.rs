@@ -286,8 +286,7 @@ fn prepare(
 ) -> Result<Selection, Error> {
     deploy.intent.meaning = Meaning::Compose;
     deploy.release.dry_run |= options.dry_run;
-    let mut selection = named.load(project, skips_dependencies, deploy)?;
-    selection.stack.has_compose_defaults = true;
+    let selection = named.load(project, skips_dependencies, deploy)?;
     if containers.no_recreate {
         deploy.intent.recreate = Recreate::Never;
     }

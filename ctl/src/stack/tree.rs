@@ -14,69 +14,55 @@ use rustix::fs::Access;
 use sha2::{Digest, Sha256};
 use shoal_api::types::ProjectFiles;
 use shoal_collections::IndirectSort;
+use shoal_plan::Directory;
 use shoal_syntax::hex;
 use shoal_syntax::human::byte_size;
 use shoal_syntax::project_files::{BYTES_MAX, ENTRIES_MAX};
 use tar::{Builder, EntryType, Header};
 
-use super::directory::Directory;
-use super::paths::{Disk, Found};
 use crate::archive::upload;
 use crate::error::Error;
 use crate::limits::PROJECT_FILE_HEAD_BYTES;
 use crate::output::console::note;
 use crate::transport::Client;
 
-/// The name of a mounted file or directory in its image. An image's root could not have the directory's mode and owner.
-pub(super) const TOP: &str = "files";
-
 const BLOCK_BYTES: u64 = 512;
-
-pub(super) struct LocalDisk<'a>(pub(super) &'a Directory);
-
-impl Disk for LocalDisk<'_> {
-    fn find(&self, path: &Path) -> Found {
-        let is_hidden =
-            |entry: io::Result<fs::DirEntry>| entry.is_ok_and(|it| it.file_name().as_bytes().starts_with(b"."));
-        match fs::metadata(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Found::Nothing,
-            Ok(found) if found.is_file() && is_text(path) => Found::TextFile,
-            Ok(found) if found.is_file() => Found::OtherFile,
-            Ok(_) if fs::read_dir(path).is_ok_and(|mut entries| entries.all(is_hidden)) => Found::EmptyDirectory,
-            Ok(_) | Err(_) => Found::Other,
-        }
-    }
-
-    fn obstacle(&self, path: &Path, left_out: &[PathBuf]) -> Option<String> {
-        Tree::scan(self.0, path, left_out).err()
-    }
-}
-
-fn is_text(path: &Path) -> bool {
-    let mut head = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(PROJECT_FILE_HEAD_BYTES).read_to_end(&mut head));
-    read.is_ok_and(|length| length > 0) && head.iter().all(|byte| *byte >= b' ' || b"\t\n\r\x0c\x1b".contains(byte))
-}
 
 /// The files at and below a path. A missing path is an empty directory.
 pub(super) struct Tree {
     root: PathBuf,
     /// Sorted, so each directory comes before its entries.
-    entries: Vec<(PathBuf, Metadata)>,
+    pub(super) entries: Vec<(PathBuf, Metadata)>,
     /// Sockets, pipes and devices.
     skipped: Vec<PathBuf>,
 }
 
-/// How a tree is written.
-#[derive(Clone, Copy)]
-pub(super) struct Layout {
-    /// The name of the tree's root.
-    pub(super) top: &'static str,
-    /// Otherwise, the archive depends only on names, contents, modes and owners.
-    pub(super) keeps_times: bool,
+/// Which modification times the files have in an archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Times {
+    Own,
+    /// The archive then depends only on names, contents, modes and owners.
+    FromContent,
 }
 
 impl Tree {
+    /// Like [`Self::scan`], but also fails if the files do not fit into an image.
+    pub(super) fn scan_for_image(directory: &Directory, root: &Path, left_out: &[PathBuf]) -> Result<Self, String> {
+        let tree = Self::scan(directory, root, left_out)?;
+        let mut bytes = 2 * BLOCK_BYTES;
+        for (path, metadata) in &tree.entries {
+            if path.file_name().is_some_and(|name| name.as_bytes().starts_with(b".wh.")) && path != root {
+                return Err(format!("an image cannot have the name of {}", path.display()));
+            }
+            // A long name takes a header and blocks of its own.
+            bytes += 2 * BLOCK_BYTES + (path.as_os_str().len() as u64).next_multiple_of(BLOCK_BYTES);
+            if metadata.is_file() {
+                bytes += metadata.len().next_multiple_of(BLOCK_BYTES);
+            }
+        }
+        if bytes > BYTES_MAX { Err(too_large()) } else { Ok(tree) }
+    }
+
     /// Lists the files without reading them. The error says why they cannot be sent.
     pub(super) fn scan(directory: &Directory, root: &Path, left_out: &[PathBuf]) -> Result<Self, String> {
         let unreadable = |path: &Path, error: io::Error| format!("{} is unreadable: {}", path.display(), error.kind());
@@ -93,18 +79,12 @@ impl Tree {
             return Err("it is a socket, a pipe or a device".to_owned());
         }
         let mut pending = vec![(root.to_owned(), metadata)];
-        let mut bytes = 2 * BLOCK_BYTES;
         while let Some((path, metadata)) = pending.pop() {
             let failed = |error| unreadable(&path, error);
-            // A long name takes a header and blocks of its own.
-            bytes += 2 * BLOCK_BYTES + (path.as_os_str().len() as u64).next_multiple_of(BLOCK_BYTES);
             if metadata.is_dir() {
                 let mut children = Vec::new();
                 for entry in fs::read_dir(&path).map_err(failed)?.take(ENTRIES_MAX + left_out.len()) {
                     let entry = entry.map_err(failed)?;
-                    if entry.file_name().as_bytes().starts_with(b".wh.") {
-                        return Err(format!("an image cannot have the name of {}", entry.path().display()));
-                    }
                     if !left_out.contains(&entry.path()) {
                         children.push((entry.path(), entry.metadata().map_err(failed)?));
                     }
@@ -113,56 +93,84 @@ impl Tree {
                 pending.append(&mut children);
             } else if metadata.is_file() {
                 rustix::fs::access(&path, Access::READ_OK).map_err(|error| failed(error.into()))?;
-                bytes += metadata.len().next_multiple_of(BLOCK_BYTES);
             } else if !metadata.is_symlink() {
                 tree.skipped.push(path);
                 continue;
             }
             tree.entries.push((path, metadata));
-            if bytes > BYTES_MAX || tree.entries.len() + pending.len() > ENTRIES_MAX {
-                return Err(format!("it has more than {} or {ENTRIES_MAX} files", byte_size(BYTES_MAX)));
+            if tree.entries.len() + pending.len() > ENTRIES_MAX {
+                return Err(too_large());
             }
         }
         Ok(tree)
     }
 
-    /// Returns the pinned name of the tree's image. It uploads the tree if the swarm lacks it, except in a dry run.
-    pub(super) async fn send(
-        self,
-        client: &Client,
-        stack: &str,
-        layout: Layout,
-        is_dry_run: bool,
-    ) -> Result<String, Error> {
-        const SEND: &str = "send the project's files";
+    pub(super) fn warn_of_skipped(&self) {
         if let Some(first) = self.skipped.first() {
             note(&format!("WARNING: sockets, pipes and devices are not sent, such as {}", first.display()));
         }
-        let mut hasher = Hasher(Sha256::new());
-        self.write(&mut hasher, layout)?;
-        let path = format!("/shoal/stacks/{stack}/files/sha256:{}", hex::encode(hasher.0.finalize()));
-        let files: ProjectFiles = client.get(&path, SEND).fetch().await?;
-        if !files.present && !is_dry_run {
-            let response = upload(client.call(Method::PUT, &path, SEND), move |out| self.write(out, layout)).await?;
-            response.into_body().collect().await.map_err(|source| Error::Transport { action: SEND, source })?;
-        }
-        Ok(files.image)
     }
 
-    fn write(&self, out: &mut dyn Write, layout: Layout) -> Result<(), Error> {
-        let mut archive = Builder::new(out);
-        let failed = Error::file("send", &self.root);
+    /// Adds the files to an archive, in which the tree's root has the name `top`.
+    pub(super) fn append_to(&self, archive: &mut Archive<'_>, top: &Path, times: Times) -> Result<(), Error> {
+        let top = if top.as_os_str().is_empty() { Path::new(".") } else { top };
         if self.entries.is_empty() {
-            let mut header = header(EntryType::Directory, 0o755, 0, 0);
-            archive.append_data(&mut header, layout.top, io::empty()).map_err(failed)?;
+            append_directory(archive, top)?;
         }
         for (path, metadata) in &self.entries {
-            let mut name = PathBuf::from(layout.top);
+            let mut name = top.to_owned();
             name.extend(path.strip_prefix(&self.root).unwrap_or(path));
-            append(&mut archive, path, &name, metadata, layout).map_err(Error::file("send", path))?;
+            append(archive, path, &name, metadata, times).map_err(Error::file("send", path))?;
         }
-        archive.finish().map_err(failed)
+        Ok(())
     }
+}
+
+fn too_large() -> String {
+    format!("it has more than {} or {ENTRIES_MAX} files", byte_size(BYTES_MAX))
+}
+
+pub(super) type Archive<'a> = Builder<&'a mut dyn Write>;
+
+/// Adds files to an archive, once for its digest and again for the upload.
+type Append = dyn Fn(&mut Archive<'_>) -> Result<(), Error> + Send;
+
+/// Adds a directory that is not in the checkout.
+pub(super) fn append_directory(archive: &mut Archive<'_>, name: &Path) -> Result<(), Error> {
+    let mut header = header(EntryType::Directory, 0o755, 0, 0);
+    archive.append_data(&mut header, name, io::empty()).map_err(Error::file("send", name))
+}
+
+/// Adds a file that is not in the checkout.
+pub(super) fn append_file(archive: &mut Archive<'_>, name: &str, content: &[u8]) -> Result<(), Error> {
+    let mut header = header(EntryType::Regular, 0o644, 0, 0);
+    header.set_size(content.len() as u64);
+    archive.append_data(&mut header, name, content).map_err(Error::file("send", Path::new(name)))
+}
+
+/// Returns the pinned name of the image with the files that `append` adds. It uploads them if the swarm lacks the image,
+/// except in a dry run.
+pub(super) async fn send_image(
+    client: &Client,
+    stack: &str,
+    is_dry_run: bool,
+    append: Box<Append>,
+) -> Result<String, Error> {
+    const SEND: &str = "send the project's files";
+    let write = move |out: &mut dyn Write| {
+        let mut archive = Builder::new(out);
+        append(&mut archive)?;
+        archive.finish().map_err(|source| Error::Local { action: SEND.to_owned(), source })
+    };
+    let mut hasher = Hasher::default();
+    write(&mut hasher)?;
+    let path = format!("/shoal/stacks/{stack}/files/sha256:{}", hasher.finish());
+    let files: ProjectFiles = client.get(&path, SEND).fetch().await?;
+    if !files.present && !is_dry_run {
+        let response = upload(client.call(Method::PUT, &path, SEND), write).await?;
+        response.into_body().collect().await.map_err(|source| Error::Transport { action: SEND, source })?;
+    }
+    Ok(files.image)
 }
 
 fn header(kind: EntryType, mode: u32, uid: u32, gid: u32) -> Header {
@@ -179,15 +187,9 @@ fn header(kind: EntryType, mode: u32, uid: u32, gid: u32) -> Header {
 /// The start of 1981. Zip archives cannot hold much earlier times.
 const TIMES_FROM: u64 = 347_155_200;
 
-fn append(
-    archive: &mut Builder<&mut dyn Write>,
-    path: &Path,
-    name: &Path,
-    metadata: &Metadata,
-    layout: Layout,
-) -> io::Result<()> {
+fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metadata, times: Times) -> io::Result<()> {
     let mut header = header(EntryType::Directory, metadata.mode(), metadata.uid(), metadata.gid());
-    if layout.keeps_times {
+    if times == Times::Own {
         header.set_mtime(metadata.mtime().try_into().unwrap_or_default());
     }
     if metadata.is_dir() {
@@ -206,7 +208,7 @@ fn append(
     let mut content = File::open(path)?.take(metadata.len());
     let mut head = vec![0; metadata.len().min(PROJECT_FILE_HEAD_BYTES) as usize];
     content.read_exact(&mut head)?;
-    if !layout.keeps_times {
+    if times == Times::FromContent {
         // Web servers and interpreters take a file with the same time and size for unchanged.
         let mut checksum = flate2::Crc::new();
         checksum.update(&head);
@@ -216,7 +218,16 @@ fn append(
     if content.limit() == 0 { Ok(()) } else { Err(io::Error::other("it shrank while it was read")) }
 }
 
-struct Hasher(Sha256);
+/// Computes the SHA-256 of what is written to it.
+#[derive(Default)]
+pub(super) struct Hasher(Sha256);
+
+impl Hasher {
+    /// Returns the digest in hexadecimal.
+    pub(super) fn finish(self) -> String {
+        hex::encode(self.0.finalize())
+    }
+}
 
 impl Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -1,0 +1,171 @@
+//! Describes the checkout's files to the planner.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use shoal_api::types::{FileKind, FileState};
+use shoal_compose::Stack;
+use shoal_plan::edits::{LocalFile, LocalFiles};
+use shoal_plan::{CopyUpdate, Directory, Disk, FileInfo, Found, SentRecord};
+use time::OffsetDateTime;
+
+use super::tree::{Hasher, Tree};
+use crate::error::Error;
+use crate::limits::{FILE_TIME_RESOLUTION, PROJECT_FILE_HEAD_BYTES};
+use crate::output::console::note;
+
+/// The files of this machine, for one project.
+pub(super) struct LocalDisk {
+    pub(super) directory: Directory,
+}
+
+impl LocalDisk {
+    pub(super) fn of(stack: &Stack) -> Self {
+        Self { directory: Directory::of(stack) }
+    }
+
+    /// Describes all that is at and below the update's paths. It reads only the files whose stamps the record lacks.
+    pub(super) fn local_files(&self, update: &CopyUpdate, record: &SentRecord) -> Result<LocalFiles, Error> {
+        let mut files = LocalFiles::new();
+        for root in update.outermost_paths() {
+            let tree = Tree::scan(&self.directory, root, &update.left_out).map_err(|it| self.unsendable(root, &it))?;
+            files.extend(describe_tree(&tree, &|path| update.volume.inner_path(path), record)?);
+        }
+        Ok(files)
+    }
+
+    pub(super) fn unsendable(&self, path: &Path, obstacle: &str) -> Error {
+        let path = self.directory.relative(path);
+        Error::usage(
+            format!("{} cannot be sent: {obstacle}", path.display()),
+            "correct that, and run the command again",
+        )
+    }
+}
+
+/// Describes a tree's files, by the names that `name_of` gives them in a volume.
+pub(super) fn describe_tree(
+    tree: &Tree,
+    name_of: &dyn Fn(&Path) -> PathBuf,
+    record: &SentRecord,
+) -> Result<LocalFiles, Error> {
+    let now = OffsetDateTime::now_utc().unix_timestamp_nanos();
+    let mut files = LocalFiles::new();
+    for (path, metadata) in &tree.entries {
+        let Ok(name) = name_of(path).into_os_string().into_string() else {
+            note(&format!("WARNING: edits of {} are not sent, because its name is not UTF-8", path.display()));
+            continue;
+        };
+        let changed_at = i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());
+        // Another edit within the same tick of the file system's clock would leave the stamp as it is.
+        let has_settled =
+            metadata.ctime_nsec() != 0 && now - changed_at > FILE_TIME_RESOLUTION.as_nanos().cast_signed();
+        let stamp = if metadata.is_file() && has_settled { stamp(metadata) } else { String::new() };
+        let state = match record.state_with_stamp(&name, &stamp) {
+            Some(known) => known.clone(),
+            None => file_state(path, metadata).map_err(Error::file("read", path))?,
+        };
+        files.insert(name, LocalFile { state, stamp, changed_at });
+    }
+    Ok(files)
+}
+
+/// Changes whenever the file does. No program can set the time of its last change of status.
+fn stamp(metadata: &Metadata) -> String {
+    format!("{:x}-{:x}-{:x}-{:x}", metadata.ino(), metadata.len(), metadata.ctime(), metadata.ctime_nsec())
+}
+
+fn file_state(path: &Path, metadata: &Metadata) -> io::Result<FileState> {
+    let mut state = FileState {
+        kind: FileKind::Directory,
+        mode: metadata.mode() & 0o7777,
+        uid: metadata.uid(),
+        gid: metadata.gid(),
+        modified: metadata.mtime(),
+        ..FileState::default()
+    };
+    if metadata.is_symlink() {
+        state.kind = FileKind::Symlink;
+        state.content = fs::read_link(path)?.to_string_lossy().into_owned();
+    } else if metadata.is_file() {
+        let mut hasher = Hasher::default();
+        state.kind = FileKind::File;
+        state.size = io::copy(&mut File::open(path)?, &mut hasher)?;
+        state.content = hasher.finish();
+    }
+    Ok(state)
+}
+
+impl Disk for LocalDisk {
+    fn find(&self, path: &Path) -> Found {
+        match fs::metadata(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Found::Nothing,
+            Ok(found) if found.is_file() && is_text(path) => Found::TextFile,
+            Ok(found) if found.is_file() => Found::OtherFile,
+            Ok(found) if found.file_type().is_socket() => Found::Socket,
+            Ok(_) | Err(_) => examine_directory(path),
+        }
+    }
+
+    fn file(&self, path: &Path) -> Option<FileInfo> {
+        let file = fs::metadata(path).ok().filter(Metadata::is_file)?;
+        Some(FileInfo { size: file.len(), mode: file.mode(), uid: file.uid(), gid: file.gid() })
+    }
+
+    fn resolve(&self, path: &Path) -> PathBuf {
+        let resolve_below = |existing: &Path| {
+            let mut resolved = existing.canonicalize().ok()?;
+            resolved.extend(path.strip_prefix(existing).ok()?);
+            Some(resolved)
+        };
+        path.ancestors().find_map(resolve_below).unwrap_or_else(|| path.to_owned())
+    }
+
+    fn obstacle(&self, path: &Path, left_out: &[PathBuf]) -> Option<String> {
+        Tree::scan_for_image(&self.directory, path, left_out).err()
+    }
+
+    fn identity(&self, directory: &Path) -> Option<String> {
+        let metadata = fs::metadata(directory).ok()?;
+        // A file system reuses inode numbers, but not with the same birth time. Without one, the path must do.
+        Some(match metadata.created().ok().and_then(|birth| birth.duration_since(UNIX_EPOCH).ok()) {
+            Some(birth) => format!("{} {}", metadata.ino(), birth.as_nanos()),
+            None => format!("{} {}", metadata.ino(), directory.display()),
+        })
+    }
+
+    fn fingerprint(&self, path: &Path) -> String {
+        let mut hasher = Hasher::default();
+        for (path, metadata) in Tree::scan(&self.directory, path, &[]).iter().flat_map(|tree| &tree.entries) {
+            // A directory's own times add nothing to its entries, and change when an editor makes a temporary file.
+            let details = if metadata.is_dir() { metadata.mode().to_string() } else { stamp(metadata) };
+            let name = path.file_name().unwrap_or_default().display();
+            // A hasher accepts all that is written to it.
+            let _written = writeln!(hasher, "{name}/{details}");
+        }
+        hasher.finish()[..16].to_owned()
+    }
+}
+
+/// One that cannot be read may well have data.
+fn examine_directory(path: &Path) -> Found {
+    let Ok(entries) = fs::read_dir(path) else { return Found::Directory };
+    let mut found = Found::EmptyDirectory;
+    for entry in entries {
+        if !entry.is_ok_and(|entry| entry.file_name().as_bytes().starts_with(b".")) {
+            return Found::Directory;
+        }
+        found = Found::HiddenFiles;
+    }
+    found
+}
+
+fn is_text(path: &Path) -> bool {
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(PROJECT_FILE_HEAD_BYTES).read_to_end(&mut head));
+    read.is_ok_and(|length| length > 0) && head.iter().all(|byte| *byte >= b' ' || b"\t\n\r\x0c\x1b".contains(byte))
+}

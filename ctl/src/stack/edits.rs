@@ -1,0 +1,163 @@
+//! Sends a checkout's edits to the deployed services, or warns of them, for the commands that release no definition.
+
+use shoal_api::types::{ReleaseOptions, Revision};
+use shoal_compose::{Dialect, Stack, declared_binds};
+use shoal_plan::edits::Comparison;
+use shoal_plan::{Deployment, Input, Intent, Meaning, Names, Plan, SwarmFacts, Unsent, differs_from_deployed};
+use tokio::time::timeout;
+
+use super::deploy::DeployFlags;
+use super::disk::LocalDisk;
+use super::facts;
+use super::files::base;
+use super::managers::managers_are_current;
+use super::members::stack_services;
+use super::outline::Outline;
+use super::prepare::Prepared;
+use super::project::ProjectFlags;
+use super::release::revisions_path;
+use super::transfer::Sender;
+use crate::error::Error;
+use crate::limits::UNSENT_CHECK_TIMEOUT;
+use crate::output::console::note;
+use crate::transport::Client;
+
+/// Returns the project with its bind mounts but without its services, or `None` if there are no files.
+pub(super) fn outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
+    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else { return Ok(None) };
+    let (name, files) = project.find()?;
+    let directory = files.directory()?;
+    let binds = declared_binds(&document, &name, base(&directory));
+    Ok(Some(Stack { name, directory, dialect: Dialect::Project, binds, ..Stack::default() }))
+}
+
+/// The intent of a command that redefines no service.
+pub(super) fn only_edits() -> Intent {
+    Intent { meaning: Meaning::Compose, selected: Some(Names::new()), ..Intent::default() }
+}
+
+/// Fails if [`send`] would, so that a command can find out before it stops anything.
+pub(super) async fn check(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
+    let Some(stack) = outline(project)?.filter(|stack| !stack.binds.is_empty()) else { return Ok(()) };
+    let mut deploy = quiet_release(started);
+    deploy.release.dry_run = true;
+    deploy.preparation(client).run(&stack).await.map(drop)
+}
+
+fn quiet_release(started: &Names) -> DeployFlags {
+    let mut deploy =
+        DeployFlags { intent: Intent { started: started.clone(), ..only_edits() }, ..DeployFlags::default() };
+    deploy.release.wait.quiet = true;
+    deploy
+}
+
+/// Sends the edits before the services in `started` start.
+pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
+    let Some(stack) = outline(project)?.filter(|stack| !stack.binds.is_empty()) else { return Ok(()) };
+    let deploy = quiet_release(started);
+    let prepared = deploy.preparation(client).run(&stack).await?;
+    if let Some(swarm) = &prepared.swarm {
+        let disk = LocalDisk::of(&stack);
+        for unsent in Deployment::unsent(Input { stack: &stack, intent: &deploy.intent, swarm, disk: &disk }) {
+            if let Unsent::OtherCheckout { service } = unsent
+                && started.contains(&service)
+            {
+                note(&format!(
+                    "WARNING: {service} keeps the files of another checkout; `shoal compose up` sends these"
+                ));
+            }
+        }
+    }
+    release_changes(client, &stack, deploy, prepared).await
+}
+
+/// Releases the services that differ from the deployed ones, and waits until they have started.
+pub(super) async fn release_changes(
+    client: &Client,
+    stack: &Stack,
+    mut deploy: DeployFlags,
+    mut prepared: Prepared,
+) -> Result<(), Error> {
+    // Even a release that changes nothing would end the watch of one that is in progress.
+    if !has_changes(client, stack, &prepared).await? {
+        return Ok(());
+    }
+    prepared.request.rerun = false;
+    prepared.orphans.clear();
+    deploy.release.until_ready = true;
+    deploy.release.keeps_failed = managers_are_current(client).await?;
+    let options = deploy.release.options(client, true, false).await?;
+    deploy.submit(client, stack, prepared, options).await.map(drop)
+}
+
+async fn has_changes(
+    client: &Client,
+    stack: &Stack,
+    Prepared { request, swarm, .. }: &Prepared,
+) -> Result<bool, Error> {
+    let differs = |spec| swarm.as_ref().is_none_or(|swarm| differs_from_deployed(spec, swarm));
+    if request.services.iter().any(|service| differs(&service.spec)) || !request.options.recreate.is_empty() {
+        return Ok(true);
+    }
+    if request.services.is_empty() || (request.configs.is_empty() && request.secrets.is_empty()) {
+        return Ok(false);
+    }
+    // Only the managers can compare the contents of secrets.
+    let mut preview = request.clone();
+    preview.options = ReleaseOptions { dry_run: true, ..ReleaseOptions::default() };
+    let revision: Revision =
+        client.post(revisions_path(&stack.name), "compare the files").json(&preview).fetch().await?;
+    Ok(!revision.actions.is_empty())
+}
+
+/// Warns of edits that the services do not see yet. It never fails, because the command's own job does not depend on it,
+/// and the user may lack the right to compare.
+pub(super) async fn warn(client: &Client, project: &ProjectFlags) {
+    if let Ok(Ok(unsent)) = timeout(UNSENT_CHECK_TIMEOUT, find_unsent(client, project)).await
+        && !unsent.is_empty()
+    {
+        note(&format!(
+            "WARNING: the services do not see the edits of {} yet; `shoal compose up --detach` sends them",
+            unsent.join(", ")
+        ));
+    }
+}
+
+/// Describes what has edits.
+async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<String>, Error> {
+    let Some(stack) = outline(project)?.filter(|stack| !stack.binds.is_empty()) else { return Ok(Vec::new()) };
+    let intent = only_edits();
+    let (swarm, _) = facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
+    let disk = LocalDisk::of(&stack);
+    let input = Input { stack: &stack, intent: &intent, swarm: &swarm, disk: &disk };
+    let mut edited = Names::new();
+    let mut needs_contents = false;
+    for unsent in Deployment::unsent(input) {
+        match unsent {
+            Unsent::Edited { path, .. } => drop(edited.insert(path.display().to_string())),
+            Unsent::Unknown { .. } => needs_contents = true,
+            Unsent::OtherCheckout { .. } => {}
+        }
+    }
+    let deployment = Deployment::new(input);
+    let plan = Plan::new(input, &deployment)?;
+    for update in &plan.transfers.copies {
+        let Some(record) = update.volume.on_nodes(&swarm).find_map(|copy| copy.record.as_ref()) else { continue };
+        let local = disk.local_files(update, record)?;
+        let comparison = Comparison { directory: &disk.directory, update, record, local: &local };
+        edited.extend(Some(comparison.list(&comparison.edited_paths())).filter(|list| !list.is_empty()));
+    }
+    if needs_contents && edited.is_empty() && contents_differ(client, &plan, &stack, &swarm).await? {
+        edited.insert("the mounted files".to_owned());
+    }
+    Ok(edited.into_iter().collect())
+}
+
+/// Compares the immutable copies by making, in a dry run, the release that would send them.
+async fn contents_differ(client: &Client, plan: &Plan<'_>, stack: &Stack, swarm: &SwarmFacts) -> Result<bool, Error> {
+    let mut prepared = Prepared { swarm: Some(swarm.clone()), ..Prepared::default() };
+    let sender = Sender { client, swarm, disk: &LocalDisk::of(stack), is_dry_run: true };
+    let images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
+    plan.adapt(&mut prepared.request, &images);
+    has_changes(client, stack, &prepared).await
+}

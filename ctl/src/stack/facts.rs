@@ -1,0 +1,122 @@
+//! Reads what a plan depends on: the node that the client runs on, and the state that the stack already has.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use futures_util::{StreamExt, stream};
+use shoal_api::types::{MountType, Node, NodeHostPaths, Service, SystemInfo};
+use shoal_compose::{STACK_LABEL, Stack};
+use shoal_plan::{HOMES_VERSION, Input, Intent, OtherCopy, Questions, SwarmFacts, normalize, stack_of_copy};
+use tokio::net::UnixStream;
+use tokio::try_join;
+
+use super::copy::RemoteCopy;
+use super::disk::LocalDisk;
+use super::members::stack_filters;
+use crate::error::Error;
+use crate::limits::CONCURRENT_LOOKUPS_MAX;
+use crate::output::console::note;
+use crate::transport::Client;
+
+/// Gathers the facts for a project whose deployed services are `services`. Also returns what the nodes were asked.
+pub(super) async fn gather(
+    client: &Client,
+    stack: &Stack,
+    intent: &Intent,
+    services: Vec<Service>,
+) -> Result<(SwarmFacts, Questions), Error> {
+    let (info, nodes): (SystemInfo, Vec<Node>) = try_join!(
+        client.get("/info", "check the daemon's version").fetch(),
+        client.get("/nodes", "list the nodes").fetch(),
+    )?;
+    let mut swarm = SwarmFacts {
+        client_node: shares_host(client, &info).await.then_some(info.swarm.node_id),
+        nodes,
+        daemon_name: info.name,
+        daemon_format: info.format_version,
+        services,
+        ..SwarmFacts::default()
+    };
+    if !swarm.nodes_before(HOMES_VERSION).is_empty() {
+        return Ok((swarm, Questions::default()));
+    }
+    (swarm.tasks, swarm.homes, swarm.volumes) = try_join!(
+        client.get("/tasks", "list the tasks").filters(&stack_filters(&stack.name)).fetch(),
+        client.get(format!("/shoal/stacks/{}/homes", stack.name), "find the homes").fetch(),
+        client.get("/shoal/volume-records", "find the volumes").fetch(),
+    )?;
+    if swarm.client_node.is_some() && !stack.binds.is_empty() {
+        swarm.written_by_others = written_by_other_stacks(client, &stack.name).await?;
+    }
+    let questions = Questions::new(Input { stack, intent, swarm: &swarm, disk: &LocalDisk::of(stack) });
+    for volume in &questions.copies {
+        let nodes: Vec<String> = volume.nodes(&swarm).into_iter().map(str::to_owned).collect();
+        let copies = nodes.iter().map(|node| RemoteCopy { client, stack: &stack.name, volume: &volume.name, node });
+        let answers = stream::iter(copies).map(|copy| copy.describe(&swarm)).buffered(CONCURRENT_LOOKUPS_MAX);
+        let answers: Vec<_> = answers.collect().await;
+        swarm.copies.extend(answers.into_iter().flatten());
+    }
+    swarm.host_paths = find_host_paths(client, &stack.name, &questions.host_paths).await?;
+    Ok((swarm, questions))
+}
+
+async fn written_by_other_stacks(client: &Client, stack: &str) -> Result<Vec<PathBuf>, Error> {
+    let mut services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+    services.retain(|service| service.spec.labels.get(STACK_LABEL).is_none_or(|own| own != stack));
+    let containers = services.into_iter().filter_map(|service| service.spec.task_template.container_spec);
+    let mounts = containers.flat_map(|container| container.mounts);
+    let written = mounts.filter(|mount| mount.kind == Some(MountType::Bind) && !mount.read_only);
+    Ok(written.map(|mount| normalize(Path::new(&mount.source))).collect())
+}
+
+async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Result<Vec<NodeHostPaths>, Error> {
+    if paths.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut call = client.get(format!("/shoal/stacks/{stack}/host-paths"), "find the host paths");
+    for path in paths {
+        call = call.query("path", path.to_string_lossy());
+    }
+    match call.fetch().await {
+        // The release is refused too if the user may not mount one of them, with advice that this answer lacks.
+        Err(Error::Api { status: 403, message, .. }) => {
+            note(&format!("WARNING: the nodes were not asked for the host paths: {message}"));
+            Ok(Vec::new())
+        }
+        answers => answers,
+    }
+}
+
+/// Reads the records of the other stacks' copies, as far as the user may and their nodes answer.
+pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &SwarmFacts) -> Vec<OtherCopy> {
+    let mut copies: Vec<RemoteCopy<'_>> = Vec::new();
+    for record in swarm.volumes.iter().filter(|record| record.current && !record.node_removed) {
+        let stack = stack_of_copy(&record.name).filter(|stack| *stack != own_stack);
+        if let Some(stack) = stack
+            && copies.iter().all(|copy| copy.volume != record.name)
+        {
+            copies.push(RemoteCopy { client, stack, volume: &record.name, node: &record.node_id });
+        }
+    }
+    let read = async |copy: RemoteCopy<'_>| {
+        Some(OtherCopy { stack: copy.stack.to_owned(), record: copy.describe(swarm).await?.record? })
+    };
+    let records: Vec<_> = stream::iter(copies).map(read).buffered(CONCURRENT_LOOKUPS_MAX).collect().await;
+    records.into_iter().flatten().collect()
+}
+
+/// Returns whether the client sees the daemon's file system. A local socket does not prove that: it may be mounted into a
+/// container, or forwarded from another machine. Users with roles always connect over TCP.
+async fn shares_host(client: &Client, info: &SystemInfo) -> bool {
+    let address = client.endpoint().address();
+    let Some(socket) = address.strip_prefix("unix://") else { return false };
+    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let lacks_data_root = fs::metadata(&info.docker_root_dir).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    if kernel.trim() != info.kernel_version || lacks_data_root {
+        return false;
+    }
+    // A process outside the client's PID namespace has the ID 0.
+    let peer = UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred());
+    peer.is_ok_and(|peer| peer.pid().is_some_and(|pid| pid > 0))
+}

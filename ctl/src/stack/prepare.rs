@@ -1,0 +1,127 @@
+//! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
+
+use shoal_api::types::ReleaseRequest;
+use shoal_compose::{Dialect, Stack};
+use shoal_plan::{
+    Deployment, HOMES_VERSION, Input, Intent, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
+    let_complete,
+};
+
+use super::disk::LocalDisk;
+use super::images::{self, ImageFlags, ImageVolumes};
+use super::members::StackObjects;
+use super::transfer::Sender;
+use super::{facts, networks, request, select};
+use crate::error::Error;
+use crate::output::console::note;
+use crate::transport::Client;
+
+/// A release that is ready to be sent, apart from its options.
+#[derive(Default)]
+pub(super) struct Prepared {
+    pub(super) request: ReleaseRequest,
+    pub(super) known: StackObjects,
+    /// `None` unless the stack is a project, and every node can keep services with their data.
+    pub(super) swarm: Option<SwarmFacts>,
+    /// The deployed services that the files do not have.
+    pub(super) orphans: Vec<String>,
+}
+
+/// How a command wants its release prepared.
+#[derive(Clone, Copy)]
+pub(super) struct Preparation<'a> {
+    pub(super) client: &'a Client,
+    pub(super) intent: &'a Intent,
+    pub(super) images: &'a ImageFlags,
+    pub(super) prune: bool,
+    /// It builds, creates and sends nothing.
+    pub(super) is_dry_run: bool,
+    pub(super) quiet: bool,
+}
+
+impl Preparation<'_> {
+    pub(super) async fn run(self, stack: &Stack) -> Result<Prepared, Error> {
+        let Self { client, intent, .. } = self;
+        let mut stack = stack.clone();
+        intent.apply_scale(&mut stack)?;
+        let known = StackObjects::fetch(client, &stack.name).await?;
+        let mut part = intent.selected.as_ref().map_or_else(|| stack.clone(), |names| select::part(&stack, names));
+        select::drop_absent_dependencies(&mut part, &stack, &known.services);
+        let mut request = request::prepare(client, &part, &known).await?;
+        request.services.retain(|service| !request.keep.contains(&service.spec.name));
+        request.prune = self.prune;
+        let orphans = known.orphans(&request).map(|service| service.spec.name.clone()).collect();
+        let mut prepared = Prepared { request, known, swarm: None, orphans };
+        if stack.dialect != Dialect::Project {
+            self.complete_without_plan(&part, &mut prepared).await?;
+            return Ok(prepared);
+        }
+        let (swarm, _) = facts::gather(client, &stack, intent, prepared.known.services.clone()).await?;
+        let has_homes = swarm.nodes_before(HOMES_VERSION).is_empty();
+        networks::drop_static_addresses(&mut prepared.request, &prepared.known, !has_homes);
+        if has_homes {
+            self.complete_project(&stack, &part, &swarm, &mut prepared).await?;
+            prepared.swarm = Some(swarm);
+        } else {
+            check_old_swarm(&stack, &swarm)?.iter().for_each(|warning| note(warning));
+            self.complete_without_plan(&part, &mut prepared).await?;
+        }
+        Ok(prepared)
+    }
+
+    async fn complete_project(
+        self,
+        stack: &Stack,
+        part: &Stack,
+        swarm: &SwarmFacts,
+        prepared: &mut Prepared,
+    ) -> Result<(), Error> {
+        let Self { client, intent, is_dry_run, quiet, .. } = self;
+        let disk = LocalDisk::of(stack);
+        let input = Input { stack, intent, swarm, disk: &disk };
+        let deployment = Deployment::new(input);
+        let plan = Plan::new(input, &deployment)?;
+        if swarm.is_current() && plan.new_copied_paths().next().is_some() {
+            let others = facts::other_copies(client, &stack.name, swarm).await;
+            plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
+        }
+        let volumes = self.pin_images(part, prepared, true).await?;
+        let sender = Sender { client, swarm, disk: &disk, is_dry_run };
+        let edits = sender.compare(&plan.transfers.copies).await?;
+        plan.describe(quiet).iter().for_each(|line| note(line));
+        let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
+        images.volumes = volumes;
+        sender.send_edits(edits, quiet).await?;
+        plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
+        Ok(())
+    }
+
+    /// `stack deploy` and an old swarm get the mounts as they are written.
+    async fn complete_without_plan(self, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
+        self.pin_images(part, prepared, false).await?;
+        let Prepared { request, known, .. } = prepared;
+        for spec in request.services.iter_mut().map(|service| &mut service.spec) {
+            forbid_creation(spec);
+            if let Some(written) = part.services.iter().find(|it| it.spec.name == spec.name) {
+                let deployed = known.service(&spec.name).map(|service| &service.spec);
+                let_complete(spec, written, deployed, self.intent.meaning);
+            }
+        }
+        if let Recreate::Forced(names) = &self.intent.recreate {
+            request.options.recreate = names.iter().cloned().collect();
+        }
+        Ok(())
+    }
+
+    async fn pin_images(
+        self,
+        part: &Stack,
+        prepared: &mut Prepared,
+        with_volumes: bool,
+    ) -> Result<ImageVolumes, Error> {
+        let Prepared { request, known, .. } = prepared;
+        let mut built = images::build(self.client, part, self.is_dry_run, self.quiet).await?;
+        self.images.pin_present(self.client, part, known, &mut built).await?;
+        self.images.pin(self.client, request, known, built, with_volumes).await
+    }
+}

@@ -1,0 +1,164 @@
+//! Carries out a plan's transfers: creates directories, sends immutable copies, and sends edits to the stack's copy.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use shoal_api::types::{ReleaseRequest, SecretSpec, StringMap};
+use shoal_collections::SortedSet;
+use shoal_compose::STACK_LABEL;
+use shoal_plan::edits::{Comparison, Outcome, RemoteFiles};
+use shoal_plan::{CopyOnNode, CopyUpdate, Images, ImmutableTree, RECORD_PATH, SentRecord, SwarmFacts, TOP, Transfers};
+use shoal_syntax::human::counted;
+
+use super::copy::{RemoteCopy, encode};
+use super::disk::LocalDisk;
+use super::tree::{Archive, Times, Tree, append_directory, append_file, send_image};
+use crate::error::Error;
+use crate::input;
+use crate::output::console::note;
+use crate::transport::Client;
+
+/// Sends one project's files.
+pub(super) struct Sender<'a> {
+    pub(super) client: &'a Client,
+    pub(super) swarm: &'a SwarmFacts,
+    pub(super) disk: &'a LocalDisk,
+    /// It only reads and compares.
+    pub(super) is_dry_run: bool,
+}
+
+/// The edits for one node's copy, which have yet to be sent.
+pub(super) struct PendingEdits<'a> {
+    update: &'a CopyUpdate,
+    copy: &'a CopyOnNode,
+    outcome: Outcome,
+    /// Lists the edited files for a message.
+    summary: String,
+}
+
+impl<'a> Sender<'a> {
+    fn stack(&self) -> &'a str {
+        &self.disk.directory.stack
+    }
+
+    /// Compares the checkout with every copy before any is changed, so that a conflict changes nothing.
+    pub(super) async fn compare(&self, updates: &'a [CopyUpdate]) -> Result<Vec<PendingEdits<'a>>, Error> {
+        let mut pending = Vec::new();
+        for update in updates {
+            for copy in update.volume.on_nodes(self.swarm) {
+                match &copy.error {
+                    None => pending.push(self.compare_copy(update, copy).await?),
+                    Some(error) => note(&format!(
+                        "WARNING: the volume {} on {} gets no edits: {error}",
+                        copy.volume,
+                        self.swarm.hostname(&copy.node_id)
+                    )),
+                }
+            }
+        }
+        Ok(pending)
+    }
+
+    async fn compare_copy(&self, update: &'a CopyUpdate, copy: &'a CopyOnNode) -> Result<PendingEdits<'a>, Error> {
+        let remote = RemoteCopy::new(self.client, self.stack(), copy);
+        let local = self.disk.local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
+        let record = remote.record(copy, update, &local).await?;
+        let comparison = Comparison { directory: &self.disk.directory, update, record: &record, local: &local };
+        let outcome = comparison.send(&remote.examine(comparison.paths_to_examine()).await?)?;
+        if let Some(first) = outcome.kept.first() {
+            note(&format!(
+                "WARNING: the swarm keeps {}, which this checkout lacks; `shoal compose replace {}` would delete that one",
+                comparison.list(&outcome.kept),
+                comparison.display(first).display()
+            ));
+        }
+        let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
+        let summary = comparison.list(&edited);
+        Ok(PendingEdits { update, copy, outcome, summary })
+    }
+
+    pub(super) async fn send_edits(&self, pending: Vec<PendingEdits<'_>>, quiet: bool) -> Result<(), Error> {
+        for PendingEdits { update, copy, outcome, summary } in pending {
+            let count = outcome.edits.len();
+            if !self.is_dry_run {
+                let remote = RemoteCopy::new(self.client, self.stack(), copy);
+                remote.apply(copy, &update.volume, outcome.edits, &outcome.record).await?;
+            }
+            if count > 0 && !quiet {
+                let verb = if self.is_dry_run { "Would send" } else { "Sent" };
+                note(&format!(
+                    "{verb} {} to {}: {summary}",
+                    counted(count, "edit"),
+                    self.swarm.hostname(&copy.node_id)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the directories, adds the small files to the request, and sends the others as images. Call it right before
+    /// the release, because the managers delete images that no release uses.
+    pub(super) async fn send_files(
+        &self,
+        transfers: &Transfers,
+        request: &mut ReleaseRequest,
+    ) -> Result<Images, Error> {
+        for directory in transfers.directories.iter().filter(|_| !self.is_dry_run) {
+            // If the user may not create it, the node does.
+            drop(fs::create_dir_all(directory));
+        }
+        for (path, file) in &transfers.inline_files {
+            let list = if file.is_secret() { &mut request.secrets } else { &mut request.configs };
+            list.push(SecretSpec {
+                name: file.name.clone(),
+                labels: StringMap::from([(STACK_LABEL.to_owned(), self.stack().to_owned())]),
+                data: input::read(path, file.info.size)?.into(),
+                ..SecretSpec::default()
+            });
+        }
+        let mut images = Images::default();
+        for ImmutableTree { root, left_out } in &transfers.trees {
+            let tree = self.scan(root, left_out)?;
+            let append = move |archive: &mut Archive<'_>| tree.append_to(archive, Path::new(TOP), Times::FromContent);
+            images
+                .trees
+                .insert(root.clone(), send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await?);
+        }
+        for update in transfers.copies.iter().filter(|update| update.needs_fill) {
+            images.fills.insert(update.volume.name.clone(), self.send_fill(update).await?);
+        }
+        Ok(images)
+    }
+
+    /// Sends the image from which a node fills a new copy. It has the paths and their record.
+    async fn send_fill(&self, update: &CopyUpdate) -> Result<String, Error> {
+        let record = SentRecord::default();
+        let local = self.disk.local_files(update, &record)?;
+        let comparison = Comparison { directory: &self.disk.directory, update, record: &record, local: &local };
+        let record = encode(&comparison.send(&RemoteFiles::new())?.record)?;
+        let mut trees = Vec::new();
+        for root in update.outermost_paths() {
+            trees.push((self.scan(root, &update.left_out)?, update.volume.inner_path(root)));
+        }
+        let append = move |archive: &mut Archive<'_>| {
+            // An image's archive must have each directory before its entries.
+            let mut parents = SortedSet::new();
+            for (tree, top) in &trees {
+                let above: Vec<&Path> = top.ancestors().skip(1).filter(|it| !it.as_os_str().is_empty()).collect();
+                for parent in above.into_iter().rev().filter(|parent| parents.insert(*parent)) {
+                    append_directory(archive, parent)?;
+                }
+                tree.append_to(archive, top, Times::Own)?;
+            }
+            append_file(archive, RECORD_PATH, &record)
+        };
+        send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await
+    }
+
+    fn scan(&self, root: &Path, left_out: &[PathBuf]) -> Result<Tree, Error> {
+        let scanned = Tree::scan_for_image(&self.disk.directory, root, left_out);
+        let tree = scanned.map_err(|obstacle| self.disk.unsendable(root, &obstacle))?;
+        tree.warn_of_skipped();
+        Ok(tree)
+    }
+}
