@@ -13,6 +13,7 @@ use crate::flags::pair::variable;
 use crate::output::console::{is_terminal, note};
 use crate::service::{copy_with_tasks, exec_in_task, print_logs};
 use crate::stack::containers::{Snapshot, container_id};
+use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 use crate::terminal::stdin_is_terminal;
 use crate::transport::Client;
@@ -161,6 +162,7 @@ async fn replica_logs(
 
 pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let ExecArgs { process, detach, index, privileged, service_and_command: words } = args;
+    edits::warn(client, project).await;
     let flags = ExecFlags {
         detach,
         privileged,

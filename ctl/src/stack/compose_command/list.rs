@@ -13,6 +13,7 @@ use crate::output::console::{print_formatted, print_line};
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, human, port};
 use crate::stack::containers::{Container, Health, Snapshot, State, container_id, exit_code, service_key};
+use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 use crate::transport::Client;
 
@@ -64,6 +65,7 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
     } else {
         Deployed::fetch(client, project, &args.names).await?
     };
+    edits::warn(client, project).await;
     let states: Vec<&str> = args.status.iter().chain(&args.filter).map(String::as_str).collect();
     let services = if args.all || !states.is_empty() { deployed.selected_with_one_offs() } else { deployed.selected() };
     let mut containers = Snapshot::fetch(client, &deployed.stack).await?.containers(&services);
