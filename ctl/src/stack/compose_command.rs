@@ -9,6 +9,7 @@ mod config;
 mod deployed;
 mod events;
 mod exits;
+mod files;
 mod images;
 mod kill;
 mod lifecycle;
@@ -59,6 +60,8 @@ enum ComposeCommand {
     Events(events::EventsArgs),
     /// Execute a command in a running container
     Exec(access::ExecArgs),
+    /// Copy what services have written from the swarm's copy of the project's paths into this checkout
+    Fetch(files::PathArgs),
     /// List the images of the project's containers
     Images(resources::ImagesArgs),
     /// Kill the services' containers, or send them a signal
@@ -81,6 +84,8 @@ enum ComposeCommand {
     Pull(images::PullArgs),
     /// Push the images that the project builds from the manager to their registries
     Push(images::PushArgs),
+    /// Make the swarm's copy of the project's paths equal to this checkout's, and delete the rest of it
+    Replace(files::PathArgs),
     /// Stop services and start them again, with their containers' files
     Restart(lifecycle::RestartArgs),
     /// Remove the services whose containers have stopped
@@ -164,6 +169,7 @@ impl ComposeArgs {
             }
             ComposeCommand::Events(args) => events::events(args, project, client).await,
             ComposeCommand::Exec(args) => access::exec(args, project, client).await,
+            ComposeCommand::Fetch(args) => files::fetch(args, project, client).await,
             ComposeCommand::Images(args) => resources::images(args, project, client).await,
             ComposeCommand::Kill(args) => kill::kill(args, project, client).await,
             ComposeCommand::Logs(args) => access::logs(args, project, client).await,
@@ -176,6 +182,7 @@ impl ComposeArgs {
             ComposeCommand::Ps(args) => list::list(args, project, client).await,
             ComposeCommand::Pull(args) => images::pull(args, project, client).await,
             ComposeCommand::Push(args) => images::push(args, project, client).await,
+            ComposeCommand::Replace(args) => files::replace(args, project, client).await,
             ComposeCommand::Restart(args) => lifecycle::restart(args, project, client).await,
             ComposeCommand::Rm(args) => rm::rm(args, project, client).await,
             ComposeCommand::Run(args) => run::run(args, project, client).await,

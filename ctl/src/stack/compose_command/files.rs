@@ -1,0 +1,282 @@
+//! `shoal compose fetch` and `replace`, which copy between a checkout and the swarm's copy of its paths.
+
+// tidy: allow remove-tree: a staging directory has no mounts, and `shoal_fs::remove_tree` needs Linux
+
+use std::fs;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use shoal_api::types::FileKind;
+use shoal_compose::{DeclaredBind, Stack};
+use shoal_plan::edits::{Comparison, Fetch, RemoteFiles, parts_of};
+use shoal_plan::{CopyOnNode, CopyUpdate, Directory, Disk, Input, SentRecord, SwarmFacts, normalize};
+use shoal_syntax::human::counted;
+
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::output::console::{note, print_line};
+use crate::stack::copy::RemoteCopy;
+use crate::stack::disk::{LocalDisk, describe_tree};
+use crate::stack::members::stack_services;
+use crate::stack::project::ProjectFlags;
+use crate::stack::tree::Tree;
+use crate::stack::{edits, facts};
+use crate::transport::Client;
+
+/// The name of a download in its staging directory.
+const DOWNLOAD: &str = "download";
+
+#[derive(Args, Debug)]
+pub(super) struct PathArgs {
+    /// Only the copy on this node, if several nodes have one
+    #[arg(long, value_name = "string")]
+    node: Option<String>,
+    /// Files or directories, relative to the project's directory as in the Compose file
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+}
+
+pub(super) async fn fetch(args: PathArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    for path in &args.paths {
+        let copies = Copies::find(client, project, path, args.node.as_deref()).await?;
+        for update in &copies.updates {
+            let [copy] = copies.on_nodes(update)[..] else {
+                let problem = format!("several nodes have their own copy of {}", path.display());
+                return Err(Error::usage(problem, "choose one with --node"));
+            };
+            copies.fetch(update, copy).await?;
+        }
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+pub(super) async fn replace(args: PathArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    for path in &args.paths {
+        let copies = Copies::find(client, project, path, args.node.as_deref()).await?;
+        for update in &copies.updates {
+            for copy in copies.on_nodes(update) {
+                copies.replace(update, copy).await?;
+            }
+        }
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+/// What the swarm has at and below one local path.
+struct Copies<'a> {
+    client: &'a Client,
+    disk: LocalDisk,
+    /// Its `copies` are only those on the chosen node, and all have answered.
+    swarm: SwarmFacts,
+    updates: Vec<CopyUpdate>,
+}
+
+impl<'a> Copies<'a> {
+    async fn find(client: &'a Client, project: &ProjectFlags, path: &Path, node: Option<&str>) -> Result<Self, Error> {
+        let mut stack: Stack = edits::outline(project)?.map_or_else(|| project.load(&[], false), Ok)?;
+        let disk = LocalDisk::of(&stack);
+        let source = stack.directory.join(path);
+        let local = normalize(&source);
+        // The files may no longer mount the path.
+        stack.binds.push(DeclaredBind { service: String::new(), source, target: String::new(), is_writable: false });
+        let intent = edits::only_edits();
+        let (mut swarm, asked) =
+            facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
+        if !swarm.is_current() {
+            return Err(Error::usage("some nodes are too old to read or edit a copy", swarm.upgrade_advice()));
+        }
+        let mut copies = std::mem::take(&mut swarm.copies);
+        copies.retain(|copy| node.is_none_or(|node| copy.node_id == node || swarm.hostname(&copy.node_id) == node));
+        swarm.copies = copies;
+        let input = Input { stack: &stack, intent: &intent, swarm: &swarm, disk: &disk };
+        let mut updates = parts_of(input, &asked.copies, &local);
+        if updates.is_empty() {
+            updates = parts_of(input, &asked.copies, &disk.resolve(&local));
+        }
+        updates.retain(|update| update.volume.on_nodes(&swarm).next().is_some());
+        if updates.is_empty() {
+            return Err(Error::usage(
+                format!(
+                    "stack {} has no copy of {}{}",
+                    stack.name,
+                    path.display(),
+                    node.map(|it| format!(" on {it}")).unwrap_or_default()
+                ),
+                "only paths that `up` has copied to a volume have one; `shoal compose cp` reads a container's files",
+            ));
+        }
+        let mut chosen = updates.iter().flat_map(|update| update.volume.on_nodes(&swarm));
+        if let Some((copy, error)) = chosen.find_map(|copy| Some((copy, copy.error.as_ref()?))) {
+            let problem = format!("the copy on {} cannot be read: {error}", swarm.hostname(&copy.node_id));
+            return Err(Error::usage(problem, "run the command again when that node is back"));
+        }
+        drop(chosen);
+        Ok(Self { client, disk, swarm, updates })
+    }
+
+    fn on_nodes<'c>(&'c self, update: &'c CopyUpdate) -> Vec<&'c CopyOnNode> {
+        update.volume.on_nodes(&self.swarm).collect()
+    }
+
+    fn describe(&self, update: &CopyUpdate) -> String {
+        let paths = update.outermost_paths().map(|path| self.disk.directory.relative(path).display().to_string());
+        paths.collect::<Vec<_>>().join(", ")
+    }
+
+    async fn replace(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
+        let directory = &self.disk.directory;
+        let remote = RemoteCopy::new(self.client, &directory.stack, copy);
+        let local = self.disk.local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
+        let record = remote.record(copy, update, &local).await?;
+        let found = remote.examine_all(update).await?;
+        for path in update.outermost_paths().map(|path| update.volume.key(path)) {
+            if found.get(&path).is_some_and(|it| it.kind == FileKind::Directory) {
+                self.check_directory_can_be_replaced(update, local.contains_key(&path))?;
+            }
+        }
+        let outcome = Comparison { directory, update, record: &record, local: &local }.replace(&found);
+        let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
+        let sent = outcome.edits.len() - deleted;
+        remote.apply(copy, &update.volume, outcome.edits, &outcome.record).await?;
+        let node = self.swarm.hostname(&copy.node_id);
+        print_line(&format!(
+            "Replaced {} on {node}: sent {}, deleted {deleted}",
+            self.describe(update),
+            counted(sent, "file")
+        ))
+    }
+
+    fn check_directory_can_be_replaced(&self, update: &CopyUpdate, exists_here: bool) -> Result<(), Error> {
+        let paths = self.describe(update);
+        if !exists_here {
+            return Err(Error::usage(
+                format!("this checkout lacks {paths}, so all of the swarm's files in it would be deleted"),
+                "to delete them, create the directory empty and run the command again",
+            ));
+        }
+        let writers = update.running_writers(&self.swarm);
+        if writers.is_empty() {
+            return Ok(());
+        }
+        Err(Error::usage(
+            format!("{paths} cannot be replaced while {} can write to it", writers.join(", ")),
+            "run `shoal compose stop` first, or name single files",
+        ))
+    }
+
+    /// Downloads into a staging directory first, so that an interruption leaves no file half written.
+    async fn fetch(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
+        let directory = &self.disk.directory;
+        let remote = RemoteCopy::new(self.client, &directory.stack, copy);
+        let local = self.disk.local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
+        let record = remote.record(copy, update, &local).await?;
+        let mut downloads = Vec::new();
+        let mut found = RemoteFiles::new();
+        for root in update.outermost_paths() {
+            let download = Download::new(root)?;
+            if remote.download(&update.volume.key(root), &download.staging, DOWNLOAD).await? {
+                found.extend(download.describe(update)?);
+            }
+            downloads.push(download);
+        }
+        let comparison = Comparison { directory, update, record: &record, local: &local };
+        let fetch = comparison.fetch(&found);
+        apply(&fetch, update, &downloads)?;
+        drop(downloads);
+        let now = self.disk.local_files(update, &record)?;
+        remote.apply(copy, &update.volume, Vec::new(), &comparison.after_fetch(&found, &now)).await?;
+        if !fetch.unsent.is_empty() {
+            note(&format!("Keeping the edits of {}, which the next `up` sends", comparison.list(&fetch.unsent)));
+        }
+        let writers = update.running_writers(&self.swarm);
+        if !writers.is_empty() && fetch.taken.len() > 1 {
+            note(&format!("WARNING: {} ran meanwhile, so a database's files may be inconsistent", writers.join(", ")));
+        }
+        let node = self.swarm.hostname(&copy.node_id);
+        let received = counted(fetch.taken.len(), "file");
+        print_line(&format!(
+            "Fetched {} from {node}: received {received}, deleted {}",
+            self.describe(update),
+            fetch.deleted.len()
+        ))
+    }
+}
+
+/// The swarm's version of one local path, in a temporary directory on the same file system.
+struct Download {
+    root: PathBuf,
+    staging: PathBuf,
+}
+
+impl Download {
+    fn new(root: &Path) -> Result<Self, Error> {
+        let parent = if root.is_dir() { root } else { root.parent().unwrap_or(root) };
+        let staging = parent.join(format!(".shoal-fetch-{:016x}", RandomState::new().hash_one(0)));
+        fs::create_dir_all(&staging).map_err(Error::file("create", &staging))?;
+        Ok(Self { root: root.to_owned(), staging })
+    }
+
+    /// Returns the staged version of a local path, if that is at or below the root.
+    fn staged(&self, local: &Path) -> Option<PathBuf> {
+        let mut staged = self.staging.join(DOWNLOAD);
+        staged.extend(local.strip_prefix(&self.root).ok()?);
+        Some(staged)
+    }
+
+    fn describe(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
+        let top = self.staging.join(DOWNLOAD);
+        let staging = Directory { stack: String::new(), path: self.staging.clone() };
+        let unreadable = |obstacle| Error::file("fetch", &self.root)(io::Error::other(obstacle));
+        let tree = Tree::scan(&staging, &top, &[]).map_err(unreadable)?;
+        let name_of = |path: &Path| {
+            let mut name = update.volume.inner_path(&self.root);
+            name.extend(path.strip_prefix(&top).unwrap_or(path));
+            name
+        };
+        let files = describe_tree(&tree, &name_of, &SentRecord::default())?;
+        Ok(files.into_iter().map(|(path, file)| (path, file.state)).collect())
+    }
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.staging) {
+            note(&format!("WARNING: failed to remove {}: {error}", self.staging.display()));
+        }
+    }
+}
+
+fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
+    for path in fetch.deleted.iter().rev().map(|path| update.volume.local_path(path)) {
+        remove_entry(&path).map_err(Error::file("delete", &path))?;
+    }
+    for path in fetch.taken.iter().map(|path| update.volume.local_path(path)) {
+        if let Some(staged) = downloads.iter().find_map(|download| download.staged(&path)) {
+            take_entry(&staged, &path).map_err(Error::file("write", &path))?;
+        }
+    }
+    Ok(())
+}
+
+/// Leaves a directory that still has entries.
+fn remove_entry(path: &Path) -> io::Result<()> {
+    let is_directory = path.symlink_metadata().is_ok_and(|found| found.is_dir());
+    match if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) } {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Moves a file or a symlink into the checkout, or creates a directory there.
+fn take_entry(staged: &Path, local: &Path) -> io::Result<()> {
+    let metadata = staged.symlink_metadata()?;
+    if metadata.is_dir() || local.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        remove_entry(local)?;
+    }
+    if !metadata.is_dir() {
+        return fs::rename(staged, local);
+    }
+    fs::create_dir_all(local)?;
+    fs::set_permissions(local, metadata.permissions())
+}
