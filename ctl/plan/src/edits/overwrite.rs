@@ -7,7 +7,7 @@ use shoal_api::types::{FileEdit, FileKind};
 use super::{Change, Comparison, LocalFiles, Outcome, RemoteFiles, with_owner_of};
 use crate::copies::CopyVolume;
 use crate::facts::Input;
-use crate::sent_record::{MountedPath, SentRecord};
+use crate::sent_record::{FileRecord, MountedPath, SentRecord};
 use crate::transfers::CopyUpdate;
 
 /// What a fetch does to the checkout. The paths are those in the volume, and a directory comes before its entries.
@@ -110,8 +110,9 @@ impl Comparison<'_> {
             }
             let known = record.files.entry(path.clone()).or_default();
             // Other checkouts of the same commit have the file that was here, and it is not their edit.
-            if known.sent.is_none() {
-                known.sent = self.local.get(path).map(|before| self.version(before));
+            if *known == FileRecord::default() {
+                let overwritten = self.local.get(path).filter(|before| !before.state.has_same_content(&file.state));
+                known.sent = overwritten.map(|before| self.version(before));
             }
             let is_as_sent = known.sent.as_ref().is_some_and(|sent| self.is_same(file, sent));
             known.fetched = if is_as_sent { None } else { Some(self.version(file)) };

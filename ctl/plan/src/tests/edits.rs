@@ -197,12 +197,17 @@ fn what_a_service_has_written_is_lost_only_to_an_edit_of_its_fetched_value() {
         let mut copy = Copy::filled_with("f0=seed f1=seed");
         let mut checkouts = [copy.files.clone(), copy.files.clone()];
         let mut fetched = [Vec::new(), Vec::new()];
+        // The service's writes that no user has replaced. A user may also send an old value of the service again.
+        let mut by_service = Files::new();
         for step in 0..40 {
             let user = draw(2) as usize;
             let name = format!("f{}", draw(3));
             copy.update.checkout = user.to_string();
             match draw(6) {
-                0 => drop(copy.files.insert(name, format!("service {step}"))),
+                0 => {
+                    copy.files.insert(name.clone(), format!("service {step}"));
+                    by_service.insert(name, format!("service {step}"));
+                }
                 1 => drop(checkouts[user].insert(name, format!("user {step}"))),
                 2 => drop(checkouts[user].remove(&name)),
                 3 => {
@@ -210,12 +215,12 @@ fn what_a_service_has_written_is_lost_only_to_an_edit_of_its_fetched_value() {
                     fetched[user].extend(checkouts[user].values().cloned());
                 }
                 _ => {
-                    let before = copy.files.clone();
                     let _conflict = copy.up(&checkouts[user]);
-                    for (name, written) in before.iter().filter(|(_, it)| it.starts_with("service")) {
+                    for (name, written) in &by_service {
                         let is_edited = fetched[user].contains(written) && checkouts[user].contains_key(name);
                         assert!(copy.files.get(name) == Some(written) || is_edited, "seed {seed}, step {step}");
                     }
+                    by_service.retain(|name, written| copy.files.get(name) == Some(written));
                 }
             }
         }
