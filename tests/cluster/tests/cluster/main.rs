@@ -76,6 +76,7 @@ mod oidc;
 mod peer_images;
 mod port_ranges;
 mod project;
+mod project_paths;
 mod read_only_socket;
 mod reboots;
 mod recovery;

@@ -1,0 +1,101 @@
+//! A project's paths on real daemons, for a client outside the swarm and for one on a node.
+#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
+
+use std::fs;
+
+use shoal_cluster_tests::{Client, CommandOutput, Swarm, UserShell};
+
+use super::releases::{Project, assert_has};
+
+const FILE: &str = "
+x-base: &base {image: IMAGE, init: true, command: sleep 1d, restart: always}
+services:
+  db:
+    <<: *base
+    volumes: [./data:/data, ./app.conf:/app.conf, /cache]
+  web:
+    <<: *base
+    volumes: ['./data:/data:ro', './site:/site:ro']
+";
+
+const TEST_FILE: &str = "
+services: {db: {volumes: ['scratch:/data']}}
+volumes: {scratch: }
+";
+
+fn write_project<'a>(swarm: &'a Swarm, image: &str) -> Project<'a> {
+    let project = Project::new(swarm);
+    for directory in ["data", "site"] {
+        fs::create_dir(project.directory.join(directory)).expect("failed to create a directory");
+    }
+    project.write("compose.yaml", &FILE.replace("IMAGE", image));
+    project.write("test.yaml", TEST_FILE);
+    project.write("app.conf", "first");
+    project.write("data/seed", "first");
+    project.write("site/index", "first");
+    project
+}
+
+/// Runs a script in the project's directory, in which `compose` is `shoal compose`.
+fn run(laptop: &UserShell, script: &str) -> CommandOutput {
+    laptop.run(&format!(r#"cd shop; compose() {{ shoal compose "$@"; }}; {script}"#))
+}
+
+#[test]
+fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let project = write_project(&swarm, &registry.push_shell("shell", "1"));
+    swarm.enable_users();
+    let laptop = UserShell::import(&swarm, "create ann --role deployer --stack shop");
+    let ok = |script: &str| run(&laptop, script).ok().to_owned();
+    ok("compose up -d; compose exec db sh -c 'echo row >/data/rows; echo kept >/cache/a; echo kept >/own'");
+
+    ok("echo second >data/seed; echo second >app.conf; echo second >site/index");
+    assert_has(&run(&laptop, "compose ps").err, &["./app.conf", "./data/seed", "./site"]);
+    ok("compose up -d");
+    assert_eq!(ok("compose exec web cat /data/rows /data/seed /site/index"), "row\nsecond\nsecond");
+    assert_eq!(ok("compose exec db cat /app.conf /own"), "second\nkept");
+    assert_eq!(run(&laptop, "compose ps").err, "");
+
+    ok("compose exec db sh -c 'echo theirs >/app.conf'; echo ours >app.conf");
+    let refused = run(&laptop, "compose restart");
+    assert_ne!(refused.code, 0);
+    assert_has(&refused.err, &["./app.conf changed both here and in the swarm"]);
+    assert_eq!(ok("compose fetch ./app.conf ./data >/dev/null; cat app.conf data/rows"), "theirs\nrow");
+    assert_eq!(ok("echo third >site/index; compose run --rm web cat /site/index"), "third");
+
+    ok("compose -f compose.yaml -f test.yaml run --rm db sh -c 'rm -rf /data/* /cache/*'");
+    assert_eq!(ok("compose exec db cat /data/rows /cache/a"), "row\nkept");
+
+    ok("compose exec db sh -c 'echo more >>/data/rows'; compose down --volumes; compose up -d");
+    assert_eq!(ok("compose exec db sh -c 'cat /data/rows; ls /cache'"), "row\nmore");
+
+    project.write("data/rows", "restored");
+    assert_has(&run(&laptop, "compose replace ./data").err, &["while shop_db can write to it"]);
+    ok("compose stop; compose replace ./data; compose start");
+    assert_eq!(ok("compose exec web cat /data/rows"), "restored");
+
+    ok("compose exec db touch /data/last; compose down --volumes --project-files; compose up -d");
+    assert_eq!(ok("compose exec web ls /data"), "rows\nseed");
+}
+
+#[test]
+fn on_a_node_a_copied_project_is_used_only_on_request() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = write_project(&swarm, &registry.push_shell("shell", "1"));
+    project.shell("shoal compose up -d && echo live >data/seed").ok();
+    assert_eq!(project.shoal("compose exec web cat /data/seed").ok(), "live");
+
+    project.shell("shoal compose down && mkdir ../disk && cp -a ../shop ../disk").ok();
+    let refused = project.shell("cd ../disk/shop && shoal compose up -d");
+    assert_ne!(refused.code, 0);
+    assert_has(&refused.err, &["keeps its data in", "--use-checkout"]);
+    let script =
+        "cd ../disk/shop && shoal compose up -d --use-checkout >/dev/null && shoal compose exec db touch /data/new";
+    assert_eq!(
+        project.shell(&format!("{script} && ls data ../../shop/data")).ok(),
+        "../../shop/data:\nseed\n\ndata:\nnew\nseed"
+    );
+}
