@@ -24,6 +24,7 @@ pub(crate) const ALL: &[Measurement] = &[
     Measurement { name: "bridge", run: crate::bridge::measure },
     Measurement { name: "daemon-away", run: growth::daemon_away },
     Measurement { name: "releases", run: crate::releases::measure },
+    Measurement { name: "compose", run: crate::releases::measure_changes },
     ENCRYPTION,
     IMAGE_FAN_OUT,
     MOVES,

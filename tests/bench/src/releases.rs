@@ -1,10 +1,10 @@
-//! The time to deploy an unchanged project, and how the manager's work grows with the size of a release.
+//! The time to deploy an unchanged project or a small change, and how the manager's work grows with the size of a release.
 #![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
 
 use std::fs;
 use std::time::Instant;
 
-use shoal_cluster_tests::{Client, Engine, Swarm, run};
+use shoal_cluster_tests::{Client, Engine, Swarm, UserShell, run};
 
 use crate::footprint::cpu_seconds;
 use crate::measurement::{WAIT_TIMEOUT, wait_containers};
@@ -12,6 +12,11 @@ use crate::table::Row;
 
 const UNCHANGED: Row = Row { name: "build and deploy 10 unchanged services", unit: "s", target: "half of Docker's" };
 const FILES: Row = Row { name: "up of an unchanged project with 10,000 files", unit: "s", target: "under 1" };
+const ONE_OF_SIX: Row =
+    Row { name: "compose up after a change to one of 6 services", unit: "s", target: "a third of Docker's" };
+const NO_FILES: Row = Row { name: "compose up from elsewhere, 1 file, edited", unit: "s", target: "" };
+const WRITABLE_FILES: Row = Row { name: "the same with 10,000 files", unit: "s", target: "under 1 more" };
+const READ_ONLY_FILES: Row = Row { name: "the same with 10,000 read-only files", unit: "s", target: "under 1 more" };
 const FEW: Row = Row { name: "manager CPU to release 10 services", unit: "s", target: "" };
 const MANY: Row = Row { name: "manager CPU to release 100 services", unit: "s", target: "12 times that of 10" };
 
@@ -21,6 +26,61 @@ pub(crate) fn measure(engine: Engine) -> Vec<(Row, f64)> {
         rows.extend([(FEW, manager_cpu(10)), (MANY, manager_cpu(100))]);
     }
     rows
+}
+
+/// Measures `compose up` after small changes.
+pub(crate) fn measure_changes(engine: Engine) -> Vec<(Row, f64)> {
+    let mut rows = vec![(ONE_OF_SIX, one_of_six(engine))];
+    if engine == Engine::Shoal {
+        rows.push((NO_FILES, one_edit(1, "rw")));
+        rows.push((WRITABLE_FILES, one_edit(10_000, "rw")));
+        rows.push((READ_ONLY_FILES, one_edit(10_000, "ro")));
+    }
+    rows
+}
+
+/// Returns the median time of `deploy` after five changes. A first round is not counted.
+fn after_changes(change: &dyn Fn(usize), deploy: &dyn Fn()) -> f64 {
+    let mut times = [0, 1, 2, 3, 4, 5].map(|round| {
+        change(round);
+        let start = Instant::now();
+        deploy();
+        start.elapsed().as_secs_f64()
+    });
+    times[1..].sort_by(f64::total_cmp);
+    times[3]
+}
+
+fn one_of_six(engine: Engine) -> f64 {
+    let swarm = Swarm::with_engine(engine, Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_idle("idle", "1");
+    enable_compose(&swarm);
+    let change = |round| {
+        let version = |number| if number == 0 { round } else { 0 };
+        write_services(&swarm, 6, |it| {
+            format!("image: '{image}', environment: [V={}], stop_signal: KILL", version(it))
+        });
+    };
+    let client = if engine == Engine::Docker { Client::Docker } else { Client::Shoal };
+    after_changes(&change, &|| in_project(&swarm, client, "compose up -d"))
+}
+
+/// The client is outside the swarm, and edits one of the files in a directory that it mounts with this mode.
+fn one_edit(files: usize, mode: &str) -> f64 {
+    let swarm = Swarm::with_flags(Client::Shoal, 1, 0, &["--debug=false"]);
+    let registry = swarm.start_registry();
+    let image = registry.push_idle("idle", "1");
+    swarm.enable_users();
+    let laptop = UserShell::import(&swarm, "create owner --role admin");
+    for number in 0..files {
+        write(&swarm, &format!("site/{}/{number}", number % 100), &format!("{number:1000}"));
+    }
+    write_services(&swarm, 1, |_| format!("image: '{image}', volumes: ['./site:/site:{mode}'], stop_signal: KILL"));
+    let change = |round: usize| write(&swarm, "site/0/0", &round.to_string());
+    after_changes(&change, &|| {
+        run(&mut laptop.command("cd shop; shoal compose up -d"), WAIT_TIMEOUT).ok();
+    })
 }
 
 fn write(swarm: &Swarm, name: &str, text: &str) {
