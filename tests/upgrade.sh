@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-[ $# -gt 0 ] || set -- fc443f3 b2113ef db27912
+[ $# -gt 0 ] || set -- fc443f3 b2113ef db27912 a3011dc4
 
 tests/scripts/install-packages.sh
 source tests/scripts/build-settings.sh

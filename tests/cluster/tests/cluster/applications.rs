@@ -1,7 +1,9 @@
-//! Takes the real applications in `tests/applications` from one node through a join, an update, a drain and a restore.
+//! Takes the real applications in `tests/applications` from one node through a join, an update, a drain and a restore,
+//! and two of them through an upgrade from the last release.
 #![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -21,29 +23,27 @@ const PROJECTS: [(&str, &[&str]); 5] = [
     ("mongodb", &["mongo"]),
 ];
 
-/// This project is released from outside the swarm, so that its writable directory becomes a volume.
-const REMOTE_PROJECT: &str = "gitea";
-
 struct Site {
     swarm: Swarm,
     laptop: UserShell,
+    /// The projects that are released from outside the swarm, so that their writable directories become volumes.
+    remote_projects: &'static [&'static str],
 }
 
 impl Site {
-    /// Starts a swarm of one node that has the images, and two more hosts.
-    fn new() -> Self {
+    /// Makes the first of the hosts a swarm that has the images.
+    fn new(swarm: Swarm, images: &str, remote_projects: &'static [&'static str]) -> Self {
         let fetched = std::env::var("SHOAL_APPLICATIONS").unwrap_or_default();
         assert!(!fetched.is_empty(), "run this test with tests/applications/run.sh");
-        let swarm = Swarm::unjoined(3);
         swarm.cli_ok(&format!("swarm init --advertise-addr {}", swarm.hosts[0].address()));
         swarm.enable_users();
         swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
         run_ok("cp", &["-rT", SOURCE, &swarm.directory().to_string_lossy()]);
         let laptop = UserShell::import(&swarm, "create owner --role admin");
-        let site = Self { swarm, laptop };
+        let site = Self { swarm, laptop, remote_projects };
         let script = format!(
             "docker import {fetched}/debian.tar debian-packages
-             for image in {IMAGES}; do shoal build -q -f Dockerfile --target $image -t $image {fetched}/context; done"
+             for image in {images}; do shoal build -q -f Dockerfile --target $image -t $image {fetched}/context; done"
         );
         site.run_on(0, "images", &script).ok();
         site
@@ -58,8 +58,10 @@ impl Site {
     }
 
     fn shoal(&self, project: &str, arguments: &str) -> String {
-        let output = if project == REMOTE_PROJECT {
-            run(&mut self.laptop.command(&format!("cd {project}; shoal {arguments}")), TIMEOUT)
+        let output = if self.remote_projects.contains(&project) {
+            // The client is of the same release as the daemons.
+            let program = self.swarm.hosts[0].program("shoal");
+            run(&mut self.laptop.command(&format!("cd {project}; {} {arguments}", program.display())), TIMEOUT)
         } else {
             self.run_on(0, project, &format!("shoal {arguments}"))
         };
@@ -111,6 +113,28 @@ impl Site {
         assert!(tasks().lines().all(|task| !before.contains(task)));
     }
 
+    fn drain_first_host(&self) {
+        self.shoal(".", "node update --availability drain --move-volumes host1");
+        wait_for("the first home runs nothing", TIMEOUT / 4, || {
+            let running = self.swarm.cli_ok("ps --format {{.Names}}");
+            if running.is_empty() { Ok(()) } else { Err(running) }
+        });
+    }
+
+    fn edit(&self, file: &str, change: impl Fn(String) -> String) {
+        let path = self.swarm.directory().join(file);
+        fs::write(&path, change(fs::read_to_string(&path).unwrap_or_default())).unwrap();
+    }
+
+    /// Waits until a page that the second host serves has the text.
+    fn expect_page(&self, port_and_path: &str, text: &str) {
+        let script = format!("curl -s --noproxy '*' http://{}:{port_and_path}", self.swarm.hosts[1].address());
+        wait_for(&format!("{port_and_path} has {text:?}"), TIMEOUT / 4, || {
+            let page = self.run_on(1, ".", &script).out;
+            if page.contains(text) { Ok(()) } else { Err(page) }
+        });
+    }
+
     fn for_each_backup(&self, command: &str) {
         for (project, services) in PROJECTS {
             for service in services {
@@ -123,7 +147,7 @@ impl Site {
 #[test]
 #[ignore = "needs the programs that tests/applications/run.sh fetches"]
 fn records_survive_new_nodes_an_update_a_drain_and_a_restore() {
-    let site = Site::new();
+    let site = Site::new(Swarm::unjoined(3), IMAGES, &["gitea"]);
     for (project, _) in PROJECTS {
         site.shoal(project, "compose up -d");
         site.expect_records(project, "first", "first");
@@ -137,15 +161,63 @@ fn records_survive_new_nodes_an_update_a_drain_and_a_restore() {
     }
     site.expect_everywhere("", "first");
 
-    site.shoal(".", "node update --availability drain --move-volumes host1");
-    wait_for("the first home runs nothing", TIMEOUT / 4, || {
-        let running = site.swarm.cli_ok("ps --format {{.Names}}");
-        if running.is_empty() { Ok(()) } else { Err(running) }
-    });
+    site.drain_first_host();
     site.expect_everywhere("", "first");
 
     site.for_each_backup("create");
     site.expect_everywhere("second", "first second");
     site.for_each_backup("restore");
     site.expect_everywhere("", "first");
+}
+
+#[test]
+#[ignore = "needs the programs that tests/applications/run.sh fetches and builds"]
+fn projects_of_the_last_release_keep_their_records_and_take_edits() {
+    const BOTH: &[&str] = &["gitea", "prometheus"];
+    let release = std::env::var_os("SHOAL_OLD_BINARIES").unwrap_or_default();
+    assert!(!release.is_empty(), "run this test with tests/applications/run.sh");
+    let mut site =
+        Site::new(Swarm::unjoined_release(Path::new(&release), 3, &[]), "gitea prometheus pushgateway", BOTH);
+    let expect_records =
+        |site: &Site, name, expected| BOTH.iter().for_each(|it| site.expect_records(it, name, expected));
+    // Without `:ro`, that release copied the directory once, and sent no edits.
+    site.edit("prometheus/compose.yaml", |text| text.replace("/etc/prometheus:ro", "/etc/prometheus"));
+    BOTH.iter().for_each(|project| drop(site.shoal(project, "compose up -d")));
+    site.join();
+    expect_records(&site, "first", "first");
+
+    for index in 0..3 {
+        site.swarm.hosts[index].upgrade();
+        site.swarm.wait_ready(3);
+    }
+    site.edit("prometheus/prometheus/prometheus.yml", |text| {
+        format!("global: {{external_labels: {{site: edited}}}}\n{text}")
+    });
+    site.shoal("gitea", "compose fetch ./gitea/gitea/app.ini");
+    site.edit("gitea/gitea/gitea/app.ini", |text| format!("APP_NAME=Edited\n{text}"));
+    BOTH.iter().for_each(|project| drop(site.shoal(project, "compose up -d")));
+    site.expect_page("9090/api/v1/status/config", "site: edited");
+    site.expect_page("3000/", "Edited");
+    expect_records(&site, "second", "first second");
+
+    for (project, service, directory) in [("gitea", "server", "/data"), ("prometheus", "prometheus", "/prometheus")] {
+        let test =
+            json!({"services": {service: {"volumes": [format!("scratch:{directory}")]}}, "volumes": {"scratch": {}}});
+        site.edit(&format!("{project}/scratch.yaml"), |_| test.to_string());
+        let wipe = format!("run --rm --entrypoint find {service} {directory} -mindepth 1 -delete");
+        site.shoal(project, &format!("compose -f compose.yaml -f scratch.yaml {wipe}"));
+        let check =
+            json!({"services": {"check": {"image": project, "entrypoint": "true", "volumes": [".:/project:ro"]}}});
+        site.edit(&format!("{project}/test.yaml"), |_| check.to_string());
+        site.shoal(project, "compose -f test.yaml up -d");
+        site.shoal(project, "compose -f test.yaml down -v");
+    }
+    expect_records(&site, "", "first second");
+
+    site.drain_first_host();
+    expect_records(&site, "", "first second");
+    site.edit("prometheus/prometheus/prometheus.yml", |text| text.replace("edited", "moved"));
+    site.shoal("prometheus", "compose restart");
+    site.expect_page("9090/api/v1/status/config", "site: moved");
+    expect_records(&site, "third", "first second third");
 }
