@@ -40,6 +40,22 @@ fn unknown_keys_are_refused_at_every_depth() {
 }
 
 #[test]
+fn hooks_become_container_labels() {
+    let full = "{command: chown -R 'a b' /d, user: 0, privileged: true, working_dir: /w, environment: {A: 1}}";
+    let labels =
+        container(&format!("post_start: [{full}], pre_stop: [{{command: [a]}}, {{command: b}}]"))["Labels"].take();
+    let hooks = |key: &str| serde_json::from_str::<Value>(labels[key].as_str().unwrap()).unwrap();
+    let command = ["chown", "-R", "a b", "/d"];
+    assert_eq!(
+        hooks("shoal.post-start"),
+        json!([{"command": command, "user": "0", "privileged": true, "working_dir": "/w", "environment": ["A=1"]}])
+    );
+    assert_eq!(hooks("shoal.pre-stop"), json!([{"command": ["a"]}, {"command": ["b"]}]));
+    assert!(error_text(&file("pre_stop: [{user: root}]")).contains("each entry needs a command"));
+    assert!(error_text(&file("pre_stop: [{command: a, image: b}]")).contains("unknown key \"image\""));
+}
+
+#[test]
 fn devices_privileged_and_shm_size_become_container_labels() {
     let long = "{source: /dev/a, target: /dev/b, permissions: r}, {source: a.com/gpu=1, target: a.com/gpu=1, permissions: rwm}";
     let labels =

@@ -30,8 +30,10 @@ pub(super) fn rewrite(document: &mut Value) -> Result<Findings, StackError> {
         remove_repeats(service);
         split_command(&path, service, "entrypoint", &mut findings.warnings)?;
         split_command(&path, service, "command", &mut findings.warnings)?;
-        for step in entries(service, "pre_start") {
-            split_command(&format!("{path}.pre_start"), step, "command", &mut findings.warnings)?;
+        for key in ["pre_start", "post_start", "pre_stop"] {
+            for step in entries(service, key) {
+                split_command(&format!("{path}.{key}"), step, "command", &mut findings.warnings)?;
+            }
         }
         if service["entrypoint"].as_array().is_some_and(Vec::is_empty) {
             service["entrypoint"] = json!([""]);

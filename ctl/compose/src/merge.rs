@@ -141,7 +141,7 @@ fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> 
         "command" | "entrypoint" | "test" => Value::Array(overlay),
         "ports" => merge_lists(base, overlay, |port| Some(format!("{} {}", address(port), published_port(port)?))),
         "volumes" | "secrets" | "configs" | "devices" => merge_lists(base, overlay, |entry| target(key, entry)),
-        "pre_start" => {
+        "pre_start" | "post_start" | "pre_stop" => {
             base.extend(overlay);
             Value::Array(base)
         }

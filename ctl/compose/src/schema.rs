@@ -61,6 +61,8 @@ const SERVICE: Shape = Fields(&[
     ("extends", Either(&Text, &Fields(&[("service", Text), ("file", Text)]))),
     ("profiles", TEXTS),
     ("pre_start", List(&STEP)),
+    ("post_start", List(&HOOK)),
+    ("pre_stop", List(&HOOK)),
     ("annotations", Ignored),
     ("attach", Ignored),
     ("develop", Ignored),
@@ -100,6 +102,14 @@ const SERVICE: Shape = Fields(&[
     ("ports", List(&Either(&Text, &PORT))),
     ("ulimits", Named(&Either(&Text, &Fields(&[("soft", Required(&Text)), ("hard", Required(&Text))])))),
     ("volumes", List(&Either(&Text, &MOUNT))),
+]);
+
+const HOOK: Shape = Fields(&[
+    ("command", ONE_OR_MORE),
+    ("user", Text),
+    ("working_dir", Text),
+    ("privileged", BOOL),
+    ("environment", Either(&Variables, &TEXTS)),
 ]);
 
 const STEP: Shape = Fields(&[
@@ -201,8 +211,6 @@ pub(super) const OTHER_VERSION_KEYS: &[(&str, &str)] = &[
     ("cpu_count", "use deploy.resources.limits.cpus"),
     ("cpu_percent", "use deploy.resources.limits.cpus"),
     ("cpu_period", "use deploy.resources.limits.cpus"),
-    ("post_start", "use pre_start, or run it from the entrypoint"),
-    ("pre_stop", "handle stop_signal in the container's entrypoint"),
     ("label_file", "list the labels under labels"),
     ("runtime", "Shoal has one runtime; for GPUs, use gpus"),
     ("device_cgroup_rules", "list the devices under devices"),

@@ -1,0 +1,46 @@
+//! Reads `post_start` and `pre_stop` into the container labels by which a node runs their commands.
+
+use serde_json::Value;
+use shoal_collections::SortedMap;
+use shoal_syntax::hooks::Hook;
+use shoal_syntax::label::{POST_START, PRE_STOP};
+
+use super::container::command_args;
+use super::container_file::ContainerFile;
+use super::decode_at;
+use super::project::texts;
+use crate::error::StackError;
+
+/// `service` is normalized, and `path` is its location.
+pub(super) fn labels(path: &str, service: &Value) -> Result<SortedMap<String, String>, StackError> {
+    let mut labels = SortedMap::new();
+    for (key, label) in [("post_start", POST_START), ("pre_stop", PRE_STOP)] {
+        let path = format!("{path}.{key}");
+        let mut hooks = Vec::new();
+        for entry in service[key].as_array().into_iter().flatten() {
+            hooks.push(read_hook(&path, entry)?);
+        }
+        if hooks.is_empty() {
+            continue;
+        }
+        labels.insert(label.to_owned(), Hook::to_label(&hooks));
+        Hook::from_label(&labels, label).map_err(|error| StackError::at(&path, error.to_string()))?;
+    }
+    Ok(labels)
+}
+
+fn read_hook(path: &str, entry: &Value) -> Result<Hook, StackError> {
+    let file: ContainerFile = decode_at(path, entry.clone())?;
+    let command = command_args(file.command).map_err(|source| StackError::at(path, source))?;
+    if command.is_empty() {
+        return Err(StackError::at(path, "each entry needs a command"));
+    }
+    let non_empty = |text: String| if text.is_empty() { None } else { Some(text) };
+    Ok(Hook {
+        command,
+        user: non_empty(file.user.0),
+        privileged: file.privileged == Some(true),
+        working_dir: non_empty(file.working_dir),
+        environment: texts(&entry["environment"]),
+    })
+}
