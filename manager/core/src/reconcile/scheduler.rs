@@ -9,6 +9,7 @@ mod conflicts;
 mod filter;
 mod filter_reasons;
 mod filter_results;
+mod handover;
 mod home;
 mod move_target;
 mod node_set;
@@ -32,6 +33,7 @@ use crate::plan::{Plan, Step};
 use crate::store::Tables;
 use crate::store::mounts::has_local_volumes;
 
+use handover::FormerWriters;
 use node_set::NodeSet;
 use volume_affinity::{VolumeAffinity, lacks_home};
 
@@ -56,7 +58,11 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     let mut node_set = NodeSet::new(tables);
     let mut volume_task_placed = false;
     let mut taken_over = SortedSet::new();
+    let former_writers = FormerWriters::new(tables);
     for task in tables.preassigned_tasks() {
+        if awaits_handover(&former_writers, task, &mut plan) {
+            continue;
+        }
         if !task.has_cluster_volumes() {
             confirm(task, &mut node_set, &mut plan);
         } else if !volume_task_placed {
@@ -74,6 +80,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         {
             tasks.push(next);
         }
+        tasks.retain(|task| !awaits_handover(&former_writers, task, &mut plan));
         node_set.select_service(tables, service, &cache.failures(service, version, now));
         if first.has_cluster_volumes() {
             let mut is_placed = |task| {
@@ -97,6 +104,14 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         place(&tasks, &mut node_set, &mut plan);
     }
     plan
+}
+
+/// Makes a task wait while one of a service that it replaces still writes to its data. Returns whether it waits.
+fn awaits_handover(former_writers: &FormerWriters<'_>, task: &Task, plan: &mut Plan) -> bool {
+    let Some(earlier) = former_writers.before(task) else { return false };
+    let error = format!("waiting for task {} to stop, because it writes to the same data", earlier.id);
+    set_error(task, TaskReason::LocalVolume, &error, plan);
+    true
 }
 
 /// Confirms that a global service's task fits on its preassigned node.

@@ -2,12 +2,13 @@
 
 use shoal_collections::SortedSet;
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, EntryStage, MountKind, PublishMode, Release, ReleaseTarget, RevisionEntry,
-    RevisionView, ServiceSpec, StackSpecs,
+    ControlError, ControlErrorKind, EntryStage, MountKind, PublishMode, Release, ReleaseTarget, RevisionView, Service,
+    ServiceSpec, StackSpecs,
 };
 
 use super::apply;
 use crate::names::node_name;
+use crate::predicates::is_stopped;
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::reconcile::scheduler::{NoHome, Occasion, choose_home};
@@ -45,7 +46,13 @@ pub(super) fn settle(
             Err(NoHome::Conflict(text)) => return Err(refusal(text)),
         }
     }
-    for old in entries().filter(|old| !old.is_applied() && entries().any(|new| replaces(new, old))) {
+    for old in entries().filter(|old| old.after.is_none() && !old.is_applied()) {
+        let tables = pending.tables();
+        // The entry lacks the spec if the release that created the service is still being watched.
+        let Some(service) = tables.service_named(&old.name) else { continue };
+        if !entries().filter_map(|new| new.after.as_deref()).any(|new| replaces(tables, new, service)) {
+            continue;
+        }
         apply::remove(pending, &old.name);
         let stage = EntryStage::Applied(pending.now());
         pending.change(old.id, |entry| entry.stage = stage);
@@ -54,17 +61,23 @@ pub(super) fn settle(
     Ok(())
 }
 
-/// Returns whether a new service takes over the data or a host port of one that the release removes, as after a rename.
-/// The old one cannot stay until the release has succeeded, because both would run on the same node.
-fn replaces(new: &RevisionEntry, old: &RevisionEntry) -> bool {
-    let (None, Some(new), Some(old), None) = (&new.before, &new.after, &old.before, &old.after) else { return false };
+/// Returns whether a spec takes over the data or a host port of a service that the release removes, as after a rename.
+/// The old one cannot stay until the release has succeeded, because both would use them.
+fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
+    let writes_old_data = |spec: &ServiceSpec| {
+        // An unfinished update may have left tasks with other mounts.
+        let mut running = tables.service_tasks(old.id).filter(|task| !is_stopped(tables, task));
+        write_same_data(&spec.task, &old.spec.task) || running.any(|task| write_same_data(&spec.task, &task.spec))
+    };
+    let started = tables.service_named(&new.name).filter(|service| !service.is_held);
+    let takes_data = writes_old_data(new) && !started.is_some_and(|service| writes_old_data(&service.spec));
     let host_ports = |spec: &ServiceSpec| {
         let ports =
             spec.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host && port.published_port != 0);
         ports.map(|port| (port.protocol, port.published_port)).collect::<Vec<_>>()
     };
-    let share_port = || host_ports(new).iter().any(|port| host_ports(old).contains(port));
-    new.has_home() && (write_same_data(&new.task, &old.task) || share_port())
+    let shares_port = host_ports(new).iter().any(|port| host_ports(&old.spec).contains(port));
+    takes_data || (started.is_none() && new.has_home() && shares_port)
 }
 
 /// Only the volumes that the release mounts are checked, so a deployer learns nothing about others.

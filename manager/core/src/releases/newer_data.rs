@@ -6,15 +6,15 @@ use std::sync::Arc;
 use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Condition, ContainerSpec, MountKind, RevisionEntry, RevisionOrigin, ServiceSpec, StackRevision, Task, TaskSpec,
-    TaskState, Timestamp,
+    Condition, ContainerSpec, RevisionEntry, RevisionOrigin, ServiceSpec, StackRevision, Task, TaskSpec, TaskState,
+    Timestamp,
 };
 use shoal_syntax::label::SCHEDULE;
 
 use crate::plan::backoff::was_stable;
 use crate::predicates::has_run_for;
 use crate::store::Tables;
-use crate::store::mounts::{data_paths, overlap};
+use crate::store::mounts::{data_paths, overlap, written_volumes};
 use crate::versions::can_store;
 use crate::volumes::anonymous;
 
@@ -110,13 +110,4 @@ fn is_same_image(one: &ContainerSpec, other: &ContainerSpec) -> bool {
 fn shared_data<'a>(other: &TaskSpec, writer: &'a TaskSpec) -> Option<&'a str> {
     let volume = written_volumes(writer).find(|name| written_volumes(other).any(|own| own == *name));
     volume.or_else(|| data_paths(writer).find(|path| data_paths(other).any(|own| overlap(own, path))))
-}
-
-/// Returns the writable volumes of any driver that outlive the task.
-fn written_volumes(spec: &TaskSpec) -> impl Iterator<Item = &str> {
-    spec.container.mounts.iter().filter(|mount| !mount.read_only).filter_map(|mount| {
-        let (MountKind::Volume { source, .. } | MountKind::Cluster { source }) = &mount.kind else { return None };
-        let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
-        (!is_per_task).then_some(source.as_str())
-    })
 }

@@ -94,6 +94,15 @@ pub(crate) fn shared_volumes(spec: &TaskSpec) -> impl Iterator<Item = LocalMount
     local_mounts(spec).filter(|mount| !mount.source.contains("{{"))
 }
 
+/// Returns the writable volumes of any driver that outlive the task.
+pub(crate) fn written_volumes(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+    spec.container.mounts.iter().filter(|mount| !mount.read_only).filter_map(|mount| {
+        let (MountKind::Volume { source, .. } | MountKind::Cluster { source }) = &mount.kind else { return None };
+        let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
+        (!is_per_task).then_some(source.as_str())
+    })
+}
+
 /// Returns whether the spec mounts a named volume that takes over an anonymous one.
 pub(crate) fn has_anonymous_volume(spec: &TaskSpec) -> bool {
     spec.container.mounts.iter().any(Mount::replaces_anonymous)

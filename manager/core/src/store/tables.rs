@@ -375,6 +375,11 @@ impl Tables {
         self.written_at
     }
 
+    /// Returns the spec of each service version that has a task. The service may have been removed.
+    pub(crate) fn task_specs(&self) -> impl Iterator<Item = (ServiceId, Version, &TaskSpec)> {
+        self.task_index.specs.iter().map(|((service, version), (spec, _))| (*service, *version, &**spec))
+    }
+
     /// Returns the task spec of one service version, shared with the tasks created from it.
     #[must_use]
     pub fn shared_spec(&self, service: ServiceId, version: Version) -> Option<Arc<TaskSpec>> {

@@ -20,6 +20,7 @@ use crate::plan::Step;
 use crate::plan::tasks::sample_task;
 use crate::store::mounts::{
     data_paths, host_paths, is_mounted, local_mounts, named_group, namespace_owners, overlap, shared_volumes,
+    written_volumes,
 };
 use crate::store::{Tables, fold_case};
 
@@ -211,8 +212,9 @@ fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 
 /// Returns whether tasks with these specs write to the same volume or host path if they run on one node.
 pub(crate) fn write_same_data(one: &TaskSpec, other: &TaskSpec) -> bool {
-    let writes = |name| shared_volumes(other).any(|mount| mount.is_writable && mount.source == name);
-    shared_volumes(one).any(|mount| mount.is_writable && writes(mount.source))
+    // Such a template gives each service its own volume.
+    let mut volumes = written_volumes(one).filter(|name| !name.contains(".Service."));
+    volumes.any(|own| written_volumes(other).any(|name| name == own))
         || data_paths(one).any(|own| data_paths(other).any(|path| overlap(own, path)))
 }
 

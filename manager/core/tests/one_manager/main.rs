@@ -4,6 +4,7 @@
 
 mod certificates;
 mod changes;
+mod compose_releases;
 mod control;
 mod control_characters;
 mod cycles;
@@ -20,10 +21,12 @@ mod node_grace;
 mod port_ranges;
 mod problems;
 mod recovery;
+mod renames;
 mod rotation;
 mod route_options;
 mod routes;
 mod secrets;
+mod stack;
 mod stored_labels;
 mod supplied_certificates;
 mod unreadable_log;
