@@ -240,8 +240,6 @@ pub(crate) const EVIDENCE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node lets a task without `stop_grace_period` take to exit.
 pub(crate) const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// How long `compose kill` waits for a killed container to be gone. The kernel may first have to finish its I/O.
-pub(crate) const SIGNAL_EXIT_WAIT: Duration = Duration::from_secs(30);
 /// How long a foreground `compose up` waits for the end of an exited container's log, before it reports the exit.
 pub(crate) const LOG_DRAIN_WAIT: Duration = Duration::from_secs(10);
 

@@ -289,6 +289,13 @@ fn volume_mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.kind == Some(MountType::Volume))
 }
 
+/// Returns whether the service has volumes that nothing mounts once it is removed.
+#[must_use]
+pub fn has_anonymous_volumes(service: &Service) -> bool {
+    let mut options = volume_mounts(service).filter_map(|mount| mount.volume_options.as_ref());
+    options.any(|options| kind_by_labels(&options.labels) == Kind::Anonymous)
+}
+
 /// Returns whether the service's spec mounts the volume, in any slot.
 #[must_use]
 pub fn mounts(service: &Service, volume: &NodeVolume) -> bool {

@@ -10,7 +10,7 @@ use clap::Args;
 use shoal_api::types::Service;
 use shoal_compose::service_name;
 use shoal_plan::Names;
-use shoal_plan::down::{Deletes, Down, Target, is_left_over};
+use shoal_plan::down::{Deletes, Down, Target, has_anonymous_volumes, is_left_over};
 
 use super::members::{StackObjects, stack_services};
 use super::outline::{Outline, SELECTING_KEYS};
@@ -185,6 +185,12 @@ impl Removal {
         }
         Error::all(failures)?;
         self.report_remaining();
+        if !self.down.deletes.volumes && self.removed.iter().any(has_anonymous_volumes) {
+            note(
+                "The anonymous volumes stay on their nodes, and the next `shoal compose up` uses new ones; \
+                 `shoal compose down --volumes --earlier-volumes` deletes them with the named volumes.",
+            );
+        }
         volumes::delete(client, &self.down, &self.removed).await
     }
 

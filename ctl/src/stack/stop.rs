@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
-use shoal_syntax::label::STOPPED;
+use shoal_syntax::label::{PRE_STOP, STOPPED};
 use tokio::time::{Instant, timeout};
 
 use super::containers::{Snapshot, container_id, has_started, is_running};
@@ -43,6 +43,7 @@ pub(super) async fn end_services(
         return Err(Error::Unsupported { action: "stop the services" });
     }
     let limit = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+    services.iter().try_for_each(|service| check(service, ending, limit))?;
     for stage in stages(stack, services).iter().rev() {
         let deadline = limit.map(|limit| Instant::now() + limit);
         let endings = stage.iter().map(|service| end_service(client, stack, service, ending, limit));
@@ -50,6 +51,28 @@ pub(super) async fn end_services(
         Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
         let is_in_stage = |task: &Task| stage.iter().any(|service| service.id == task.service_id);
         wait::until_stopped(client, stack, &is_in_stage, deadline, Screen::Quiet).await?;
+    }
+    Ok(())
+}
+
+/// Refuses before the first service stops what would fail for a later one.
+fn check(service: &Service, ending: Ending, limit: Option<Duration>) -> Result<(), Error> {
+    let name = &service.spec.name;
+    if ending == Ending::Stop && service.canary.is_some() {
+        return Err(Error::usage(
+            format!("service {name} has a canary, so it cannot be stopped"),
+            format!("run `shoal service promote {name}` or `shoal service rollback {name}` first"),
+        ));
+    }
+    let period = grace_period(&service.spec);
+    let has_hooks =
+        service.spec.task_template.container_spec.as_ref().is_some_and(|it| it.labels.contains_key(PRE_STOP));
+    // The node runs the hooks, so the client's own signal would come before them.
+    if has_hooks && limit.is_some_and(|limit| limit > period) {
+        return Err(Error::usage(
+            format!("--timeout exceeds the grace period of service {name}, {period:?}, which has pre_stop hooks"),
+            "use a shorter timeout, or raise the service's stop_grace_period",
+        ));
     }
     Ok(())
 }

@@ -40,7 +40,9 @@ impl Swarm {
         let mut swarm = Self::default();
         for key in ["db", "old", "tool", "web"] {
             let labels = json!({"com.docker.stack.namespace": "shop", "shoal.depends-on": if key == "web" { "db:healthy" } else { "" }});
-            let mount = json!({"Type": "volume", "Source": format!("shop_{key}-tmp-{{{{.Task.Slot}}}}")});
+            let source = format!("shop_{key}-tmp-{{{{.Task.Slot}}}}");
+            let options = json!({"Labels": {"shoal.anonymous": "true"}});
+            let mount = json!({"Type": "volume", "Source": source, "VolumeOptions": options});
             let condition = if key == "db" { "any" } else { "none" };
             let task = json!({
                 "ContainerSpec": {"Image": format!("{key}:1@sha256:0a"), "Mounts": [mount]},
@@ -133,7 +135,7 @@ impl Swarm {
             ("POST", ["shoal", "containers", id, "kill"]) => {
                 let signal = request.target.rsplit('=').next().unwrap();
                 self.changes.push(format!("{signal} {id}"));
-                if signal != "HUP" {
+                if matches!(signal, "SIGTERM" | "SIGKILL") {
                     self.end(&id[2..], &exited(137));
                 }
                 json!({})
@@ -244,10 +246,15 @@ fn commands_change_only_the_services_that_the_given_files_name() {
 
 #[test]
 fn down_removes_what_compose_would() {
-    assert_eq!(Project::new().run("down web").changes, "delete web");
+    let one = Project::new().run("down web");
+    assert!(one.changes == "delete web" && one.stderr.contains("The anonymous volumes stay"), "{}", one.stderr);
+    // Services that do not depend on each other go at the same time.
+    let in_either_order = |changes: &str, one: &str, other: &str| {
+        changes.replace(&format!("delete {other}, delete {one}"), &format!("delete {one}, delete {other}"))
+    };
     let removed = Project::new().run("--profile tools down -v");
     assert_eq!(
-        removed.changes,
+        in_either_order(&removed.changes, "db", "tool"),
         "delete web, delete db, delete tool, delete front, delete shop_data, delete shop_db-tmp-1"
     );
     assert!(removed.stderr.contains("--earlier-volumes` deletes it"), "{}", removed.stderr);
@@ -258,7 +265,8 @@ fn down_removes_what_compose_would() {
         "{}",
         planned.stdout
     );
-    assert_eq!(project.run("down --remove-orphans").changes, "delete web, delete db, delete old, delete back");
+    let changes = project.run("down --remove-orphans").changes;
+    assert_eq!(in_either_order(&changes, "db", "old"), "delete web, delete db, delete old, delete back");
     assert_eq!(
         project.run("down -v --earlier-volumes").changes,
         "delete shop_data, delete shop_db-tmp-1, delete shop_db-tmp-a1-1"
@@ -292,6 +300,11 @@ fn start_runs_an_exited_container_again_and_waits_only_for_conditions() {
 fn a_timeout_beyond_the_grace_period_sends_the_signal_first() {
     assert_eq!(Project::new().run("stop -t 60 db").changes, "SIGTERM c-db, stop db");
     assert_eq!(Project::new().run("stop -t 5 db").changes, "stop db");
+    let hooked = Project::with(|swarm| {
+        swarm.services[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Labels"] = json!({"shoal.pre-stop": "[]"});
+    });
+    let refused = hooked.try_run("stop -t 60");
+    assert!(refused.changes.is_empty() && refused.stderr.contains("has pre_stop hooks"), "{}", refused.stderr);
 }
 
 #[test]
@@ -299,7 +312,7 @@ fn a_killed_container_stays_stopped_until_rm_removes_it() {
     let project = Project::new();
     assert_eq!(project.run("kill -s HUP db").changes, "HUP c-db");
     assert_eq!(project.run("rm -f").stderr, "No stopped containers\n");
-    assert_eq!(project.run("kill").changes, "SIGKILL c-db, stop db, SIGKILL c-web");
+    assert_eq!(project.run("kill").changes, "SIGSTOP c-db, stop db, SIGKILL c-db, SIGKILL c-web");
     assert_eq!(project.run("rm").changes, "");
     assert_eq!(project.run("rm -fv").changes, "delete web, delete db, delete shop_db-tmp-1");
 }

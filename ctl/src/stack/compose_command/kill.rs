@@ -1,14 +1,11 @@
 //! `shoal compose kill`. As in Docker, a container that a signal has ended stays stopped, whatever its restart policy.
 
-use std::time::Duration;
-
 use clap::Args;
 use futures_util::future::try_join_all;
 use shoal_api::types::{RestartCondition, Service, Task};
 
 use super::deployed::Deployed;
 use crate::error::{EXIT_SUCCESS, Error};
-use crate::limits::SIGNAL_EXIT_WAIT;
 use crate::output::console::note;
 use crate::output::screen::Screen;
 use crate::stack::containers::{Container, Snapshot, State, container_id, restart_condition};
@@ -88,25 +85,29 @@ async fn kill_service(
             hint: "`shoal compose stop` stops it when the node is back".to_owned(),
         });
     }
-    let name = signal.to_uppercase();
-    let name = name.trim_start_matches("SIG");
-    let restarts = restart_condition(service) != RestartCondition::None;
-    let patience = match name {
-        "KILL" | "9" => SIGNAL_EXIT_WAIT,
-        // Only an exit that the client sees can keep the service from restarting.
-        "TERM" | "15" | "INT" | "2" | "QUIT" | "3" if restarts => grace_period(&service.spec),
-        _ => Duration::ZERO,
-    };
     let running: Vec<&str> =
         containers.iter().filter(|it| it.state == State::Running).map(|it| container_id(&it.task)).collect();
-    try_join_all(running.iter().map(|id| send_signal(client, id, signal))).await?;
-    if patience.is_zero() {
-        return Ok(false);
+    let send = async |signal: &str| try_join_all(running.iter().map(|id| send_signal(client, id, signal))).await;
+    let restarts = restart_condition(service) != RestartCondition::None;
+    match signal.to_uppercase().trim_start_matches("SIG") {
+        "KILL" | "9" if restarts => {
+            // Killed first, a container would restart. Stopped first, it would shut down in order. A frozen one does neither.
+            send("SIGSTOP").await?;
+            let marked = mark_stopped(client, service).await;
+            send(signal).await?;
+            marked.map(|()| true)
+        }
+        "KILL" | "9" => send(signal).await.map(|_| true),
+        // A process may survive these, so only an exit that the client sees keeps the service from restarting.
+        "TERM" | "15" | "INT" | "2" | "QUIT" | "3" if restarts => {
+            send(signal).await?;
+            let limit = grace_period(&service.spec);
+            let exits = try_join_all(running.iter().map(|id| exits_within(client, id, limit))).await?;
+            if exits.contains(&false) {
+                return Ok(false);
+            }
+            mark_stopped(client, service).await.map(|()| true)
+        }
+        _ => send(signal).await.map(|_| false),
     }
-    let exits = try_join_all(running.iter().map(|id| exits_within(client, id, patience))).await?;
-    let have_ended = !exits.contains(&false);
-    if have_ended && restarts {
-        mark_stopped(client, service).await?;
-    }
-    Ok(have_ended && (restarts || running.len() == containers.len()))
 }

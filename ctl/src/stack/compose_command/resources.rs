@@ -118,7 +118,9 @@ impl Image {
             self.platform(),
             human::short_id(self.hex_id()).to_owned(),
             self.details.as_ref().map_or_else(unknown, |found| human::size(found.size, 3)),
-            created.map_or_else(unknown, |time| human::age_unix(time.0.unix_timestamp(), OffsetDateTime::now_utc())),
+            created.map_or_else(unknown, |time| {
+                human::age_unix(time.0.unix_timestamp(), OffsetDateTime::now_utc()) + " ago"
+            }),
         ]
     }
 }
