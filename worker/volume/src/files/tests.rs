@@ -1,3 +1,5 @@
+//! Tests of the edits of a volume, of what they refuse, and of the volumes that may be opened.
+
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, symlink};
