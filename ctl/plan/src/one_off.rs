@@ -69,7 +69,10 @@ pub fn choose_parent(
     let is_usable = |deployed: &&ServiceSpec| {
         // Older managers would give the task the service's own anonymous volumes.
         let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
-        has_fresh_volumes && !starts_dependency && Settings::of(deployed, networks) == Settings::of(&wanted, networks)
+        // A task can add and override variables, but not remove one.
+        let drops_variable = variable_names(deployed).any(|name| !variable_names(&wanted).any(|it| it == name));
+        let has_same_settings = Settings::of(deployed, networks) == Settings::of(&wanted, networks);
+        has_fresh_volumes && has_same_settings && !drops_variable && !starts_dependency
     };
     let Some(deployed) = deployed.filter(is_usable) else {
         return Parent { service: template.to_owned(), differences: OneOffSpec::default() };
@@ -78,6 +81,10 @@ pub fn choose_parent(
     differences.fresh_volumes = mounts(deployed).any(stands_for_anonymous);
     request.services.retain(|it| it.spec.name != template);
     Parent { service: service.to_owned(), differences }
+}
+
+fn variable_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    container(spec).into_iter().flat_map(|container| &container.env).map(|entry| variable_name(entry))
 }
 
 fn is_started(spec: &ServiceSpec, request: &ReleaseRequest, swarm: &SwarmFacts) -> bool {
@@ -93,8 +100,6 @@ struct Settings {
     mounts: SortedSet<String>,
     files: SortedSet<String>,
     networks: SortedSet<String>,
-    /// A task can add and override variables, but not remove one.
-    variables: SortedSet<String>,
     others: String,
 }
 
@@ -120,7 +125,6 @@ impl Settings {
             mounts: container.mounts.iter().filter(|mount| !is_anonymous(mount)).map(describe).collect(),
             files: secrets.chain(configs).map(|file| format!("{file:?}")).collect(),
             networks: networks.iter().filter_map(|it| own_network(&it.target)).map(|it| it.name.clone()).collect(),
-            variables: container.env.iter().map(|entry| variable_name(entry).to_owned()).collect(),
             others: format!(
                 "{} {labels:?} {hosts:?} {read_only} {capability_add:?} {capability_drop:?} {sysctls:?} {hostname}",
                 networks.len()

@@ -33,7 +33,8 @@ struct Outcome {
 fn service(key: &str) -> Value {
     let labels = if key == "web" { json!({"shoal.depends-on": "db"}) } else { json!({}) };
     let container = json!({"Image": format!("{key}:latest@sha256:old"), "Env": ["A=old", "B=same"]});
-    let spec = json!({"Name": format!("shop_{key}"), "Labels": labels, "TaskTemplate": {"ContainerSpec": container}});
+    let template = json!({"ContainerSpec": container, "Networks": [{"Target": "shop_default"}]});
+    let spec = json!({"Name": format!("shop_{key}"), "Labels": labels, "TaskTemplate": template});
     json!({"ID": format!("shop_{key}"), "Spec": spec})
 }
 
@@ -197,9 +198,18 @@ fn run_uses_the_current_image_and_variables_of_the_files() {
     );
     let spec = &run("compose --env-file tag.env run --entrypoint sh web", refuse).bodies("/run")[0];
     assert_eq!(json!([spec["Command"], spec["Args"]]), json!([["sh"], []]));
+}
+
+#[test]
+fn run_of_a_service_that_is_not_deployed_uses_a_stopped_template_and_removes_it() {
+    let refuse = |it: &Request| it.path().ends_with("/run").then(|| error_response(400, "enough"));
     let sent = run("compose --env-file tag.env run tool", refuse);
+    let [Value::String(template)] = &sent.released()[..] else { panic!("{:?}", sent.released()) };
+    assert!(template.starts_with("shop_tool-run-"), "{template}");
     assert_eq!(sent.release()["Services"][0]["Spec"]["Labels"]["shoal.stopped"], "true");
-    assert_eq!([sent.released().len(), sent.bodies("/shop_tool/run").len(), sent.stdout.len()], [1, 1, 0]);
+    assert_eq!(sent.bodies(&format!("/{template}/run")).len(), 1);
+    assert!(sent.requests.last().unwrap().is("DELETE", &format!("/services/{template}")));
+    assert_eq!(sent.stdout, "");
 }
 
 #[test]
