@@ -121,8 +121,11 @@ impl Outcome {
         ["", ".prefer", ".paths-on"].map(label).join(" ")
     }
 
-    fn uploaded(&self, index: usize) -> Vec<String> {
-        let mut archive = tar::Archive::new(self.uploads[index].body.as_slice());
+    /// Lists the archive from which an image was made.
+    fn uploaded(&self, image: &Value) -> Vec<String> {
+        let (_, digest) = image.as_str().unwrap().split_once('@').unwrap();
+        let upload = self.uploads.iter().find(|it| it.path().ends_with(digest)).unwrap();
+        let mut archive = tar::Archive::new(upload.body.as_slice());
         let describe = |entry: tar::Entry<'_, &[u8]>| match entry.link_name().unwrap() {
             Some(target) => format!("{} -> {}", entry.path().unwrap().display(), target.display()),
             None => entry.path().unwrap().display().to_string(),
@@ -197,8 +200,10 @@ fn read_only_files_are_sent_by_content() {
     assert!(preview.uploads.is_empty());
     let first = project.run("up");
     assert_eq!(first.release["Services"], preview.release["Services"]);
-    assert_eq!(first.uploaded(0), ["files", "files/css", "files/css/main.css", "files/link -> ../key"]);
-    assert_eq!([first.uploaded(1).len(), first.uploaded(2).len()], [2, 1]);
+    let mounted = |service, index| first.uploaded(&first.mount(service, index)["Source"]);
+    assert_eq!(mounted("web", 0), ["files", "files/css", "files/css/main.css", "files/link -> ../key"]);
+    assert_eq!(mounted("other", 0), ["files", "files/file"]);
+    assert_eq!(mounted("other", 1), ["files"]);
     assert_eq!(first.mount("web", 0)["Type"], "image");
     let owner = fs::metadata(project.path("key")).unwrap();
     let expected =
@@ -208,7 +213,7 @@ fn read_only_files_are_sent_by_content() {
     assert_eq!(first.release["Secrets"][0]["Data"], "c2VjcmV0");
     assert!(first.release["Configs"][0]["Templating"].is_null());
     assert_eq!(first.home("web"), "- - -");
-    first.says("../shared is sent with the release\n");
+    first.says("../shared is sent with the release and changes only with the next release");
     first.says("sockets, pipes and devices are not sent");
 
     File::open(project.path("site/css/main.css")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
@@ -241,8 +246,8 @@ fn on_a_node_a_writable_path_is_a_bind_and_stays_one() {
     assert!(source.is_dir());
     assert_eq!(*first.mount("db", 0), json!({"Type": "bind", "Source": source, "Target": "/db"}));
     assert_eq!(
-        *first.mount("backup", 1),
-        json!({"Type": "bind", "Source": source, "Target": "/data/db", "ReadOnly": true})
+        *first.mount("backup", 0),
+        json!({"Type": "bind", "Source": project.path("data"), "Target": "/data", "ReadOnly": true})
     );
     assert_eq!([first.home("db"), first.home("backup")], ["true a a", "true a a"]);
     first.says("./data/db stays on host-a");
@@ -283,7 +288,7 @@ fn a_bind_from_before_homes_stays_where_its_task_ran() {
 }
 
 #[test]
-fn from_a_laptop_a_writable_path_is_a_volume_that_is_filled_once() {
+fn a_swarm_that_cannot_take_edits_gets_a_volume_that_is_filled_once() {
     let project =
         Project::new(&format!("{WRITERS}\n  log: {{image: a, volumes: ['./data/db/log:/log', './acme.json:/acme']}}"));
     project.write("app.conf", "text");
@@ -293,9 +298,13 @@ fn from_a_laptop_a_writable_path_is_a_volume_that_is_filled_once() {
     let volume = first.mount("db", 0);
     let labels = &volume["VolumeOptions"]["Labels"];
     assert!(labels["shoal.fill-from"].is_string() && labels["com.docker.stack.namespace"] == "shop");
-    assert_eq!(first.uploaded(0), [".", "log", "log/first"]);
+    assert_eq!(
+        first.uploaded(&labels["shoal.fill-from"]),
+        ["files", "files/log", "files/log/first", ".shoal-sent.json"]
+    );
     assert_eq!([&first.mount("log", 0)["Source"], &first.mount("backup", 1)["Source"]], [&volume["Source"]; 2]);
-    assert_eq!(first.mount("log", 0)["VolumeOptions"], json!({"NoCopy": true, "Labels": labels, "Subpath": "log"}));
+    let options = json!({"NoCopy": true, "Labels": labels, "Subpath": "files/log"});
+    assert_eq!(first.mount("log", 0)["VolumeOptions"], options);
     assert_eq!(first.mount("log", 1)["VolumeOptions"]["Subpath"], "files");
     assert_eq!(first.container("db")["Configs"][0]["File"]["Name"], "/app.conf");
     assert_eq!([first.home("db"), first.home("backup")], ["true - -", "true - -"]);
@@ -307,7 +316,7 @@ fn from_a_laptop_a_writable_path_is_a_volume_that_is_filled_once() {
         project.run_on(node);
         let later = project.run("up");
         assert!(later.uploads.is_empty() && later.release == first.release, "{node:?}");
-        later.says("./data/db stays in the volume shop_data-db-");
+        later.says("./data/db stays in the volume shop_files-data-db-");
     }
 }
 
