@@ -143,7 +143,7 @@ impl<'a> Copies<'a> {
         print_line(&format!(
             "Replaced {} on {node}: sent {}, deleted {deleted}",
             self.describe(update),
-            counted(sent, "file")
+            counted(sent, "path")
         ))
     }
 
@@ -194,12 +194,9 @@ impl<'a> Copies<'a> {
             note(&format!("WARNING: {} ran meanwhile, so a database's files may be inconsistent", writers.join(", ")));
         }
         let node = self.swarm.hostname(&copy.node_id);
-        let received = counted(fetch.taken.len(), "file");
-        print_line(&format!(
-            "Fetched {} from {node}: received {received}, deleted {}",
-            self.describe(update),
-            fetch.deleted.len()
-        ))
+        let received = counted(fetch.taken.len(), "path");
+        let deleted = fetch.deleted.len();
+        print_line(&format!("Fetched {} from {node}: received {received}, deleted {deleted}", self.describe(update)))
     }
 }
 
