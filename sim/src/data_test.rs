@@ -16,6 +16,7 @@ mod maintenance;
 mod moves;
 mod placement;
 mod project;
+mod projects;
 mod protection;
 mod releases;
 mod site;

@@ -1,0 +1,221 @@
+//! Checks that a path names one directory. It knows the Compose file and the tasks' mounts, and none of the planner's rules.
+//!
+//! The first task that can write to a directory fixes its place. Every later writer must have that place. So must every
+//! reader that was released while the directory had a writer. The swarm checks that a volume has the same data on
+//! whichever node a task finds it.
+
+use std::path::{Path, PathBuf};
+
+use shoal_collections::{SortedMap, SortedSet};
+use shoal_proto::model::{Mount, MountKind, Release, ReleaseTarget, TaskId, Timestamp};
+
+use super::files::{DIRECTORIES, Files};
+use super::machines::{Machine, Machines};
+use crate::data_test::swarm::Swarm;
+use crate::network::HostId;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Place {
+    Host(PathBuf),
+    Volume { name: String, path: PathBuf },
+    Image,
+}
+
+/// What a container has where the Compose file puts one of the project's directories.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct View {
+    directory: &'static str,
+    place: Place,
+    is_writable: bool,
+}
+
+/// A service's mounts, as a release has sent them.
+#[derive(Debug)]
+struct Definition {
+    service: String,
+    views: Vec<View>,
+    /// The release's number.
+    release: usize,
+    /// The directories that had a writer then.
+    written: SortedSet<&'static str>,
+}
+
+/// Where a directory's data is.
+#[derive(Debug)]
+struct Data {
+    place: Place,
+    host: HostId,
+    first_writer: TaskId,
+    /// The number of the first writer's release.
+    release: usize,
+    since: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Directories {
+    definitions: Vec<Definition>,
+    releases: usize,
+    /// The user has given up the data of the releases up to this one.
+    last_abandoned: usize,
+    data: SortedMap<&'static str, Data>,
+    /// The number of started containers at the last check.
+    starts: usize,
+    compared: SortedSet<TaskId>,
+}
+
+impl Directories {
+    pub(super) fn comparisons(&self) -> usize {
+        self.compared.len()
+    }
+
+    /// Call it before the release is sent, because one that fails may still have been stored.
+    pub(super) fn note_release(&mut self, swarm: &Swarm, files: &Files, release: &Release) {
+        let ReleaseTarget::Specs(specs) = &release.target else { return };
+        self.releases += 1;
+        let mut written: SortedSet<&str> = DIRECTORIES.into_iter().filter(|it| files.has_writer(it)).collect();
+        for service in swarm.tables().into_iter().flat_map(|tables| tables.services()) {
+            let name = &service.spec.name;
+            let is_replaced = specs.services.iter().any(|(spec, _)| spec.name == *name);
+            let is_pruned = specs.prune.as_ref().is_some_and(|kept| !kept.contains(name));
+            if !is_replaced && !is_pruned {
+                let writable = views(&service.spec.task.container.mounts).into_iter().filter(|view| view.is_writable);
+                written.extend(writable.map(|view| view.directory));
+            }
+        }
+        for (spec, _) in &specs.services {
+            let views = views(&spec.task.container.mounts);
+            let service = spec.name.clone();
+            self.definitions.push(Definition { service, views, release: self.releases, written: written.clone() });
+        }
+    }
+
+    /// The user passes `--use-checkout` on this machine, and so gives up the data in its other directories.
+    pub(super) fn give_up(&mut self, machine: Machine) {
+        self.last_abandoned = self.releases;
+        self.data.retain(|_, data| !matches!(data.place, Place::Host(_)) || Machine::Node(data.host) != machine);
+    }
+
+    /// Checks all running tasks if one has started, and lets them write.
+    pub(super) fn check(&mut self, swarm: &Swarm, machines: &mut Machines) {
+        let starts = &swarm.world.scenario.starts;
+        if self.starts == starts.len() {
+            return;
+        }
+        self.starts = starts.len();
+        let mut running = Vec::new();
+        for host in &swarm.world.hosts {
+            for id in host.kernel.running() {
+                let Some((_, _, command)) = starts.iter().find(|(task, ..)| *task == id) else { continue };
+                let service = command.split(' ').next().unwrap();
+                let mounts = &swarm.world.scenario.mounts[&id];
+                write_to_disk(machines, host.id, mounts);
+                running.push(Task { id, host: host.id, service, views: views(mounts) });
+            }
+        }
+        for task in &running {
+            self.record_writes(swarm, task);
+        }
+        for task in &running {
+            self.compare(swarm, task);
+        }
+    }
+
+    /// Returns `None` if the task comes from a release whose data the user has given up.
+    fn definition(&self, task: &Task<'_>) -> Option<&Definition> {
+        let latest = self.definitions.iter().rfind(|it| it.service == task.service && it.views == task.views);
+        let latest = latest.unwrap_or_else(|| panic!("no release has sent {task:?}"));
+        (latest.release > self.last_abandoned).then_some(latest)
+    }
+
+    fn record_writes(&mut self, swarm: &Swarm, task: &Task<'_>) {
+        let Some(release) = self.definition(task).map(|definition| definition.release) else { return };
+        for view in task.views.iter().filter(|view| view.is_writable) {
+            if !self.data.contains_key(&view.directory) {
+                let place = view.place.clone();
+                let data = Data { place, host: task.host, first_writer: task.id, release, since: swarm.world.now() };
+                println!("{}: {} first writes to {}: {data:?}", swarm.case, task.service, view.directory);
+                self.data.insert(view.directory, data);
+            }
+        }
+    }
+
+    fn compare(&mut self, swarm: &Swarm, task: &Task<'_>) {
+        let Some(definition) = self.definition(task) else { return };
+        let created_at = swarm.tables().and_then(|tables| tables.task(task.id)).map(|it| it.meta.created_at);
+        let mut is_compared = false;
+        for view in &task.views {
+            let Some(data) = self.data.get(&view.directory) else { continue };
+            let knew_of_writer = definition.release >= data.release && definition.written.contains(&view.directory);
+            if !view.is_writable && !knew_of_writer {
+                continue;
+            }
+            // A reader may have been placed before any service wrote there, and be about to follow the writer.
+            let may_be_elsewhere = !view.is_writable && created_at <= Some(data.since);
+            let is_on_wrong_host = matches!(data.place, Place::Host(_)) && task.host != data.host && !may_be_elsewhere;
+            assert!(
+                view.place == data.place && !is_on_wrong_host,
+                "{}: {} of release {} on {:?} has {view:?}, but the data is {data:?}",
+                swarm.case,
+                task.service,
+                definition.release,
+                task.host
+            );
+            is_compared |= data.first_writer != task.id;
+        }
+        if is_compared {
+            self.compared.insert(task.id);
+        }
+    }
+}
+
+/// A running task.
+#[derive(Debug)]
+struct Task<'a> {
+    id: TaskId,
+    host: HostId,
+    service: &'a str,
+    views: Vec<View>,
+}
+
+fn write_to_disk(machines: &mut Machines, host: HostId, mounts: &[Mount]) {
+    let machine = Machine::Node(host);
+    for mount in mounts {
+        match &mount.kind {
+            MountKind::Bind { source, .. } if mount.read_only => machines.create(machine, Path::new(source)),
+            MountKind::Bind { source, .. } => machines.write_in(machine, Path::new(source)),
+            _ => {}
+        }
+    }
+    for view in views(mounts) {
+        if let Place::Host(path) = &view.place
+            && view.is_writable
+        {
+            machines.write_in(machine, path);
+        }
+    }
+}
+
+/// Finds each of the project's directories in a container, as the kernel would: the innermost mount wins.
+fn views(mounts: &[Mount]) -> Vec<View> {
+    let numbers = mounts.iter().filter_map(|mount| mount.target.strip_prefix("/mnt/")?.split('/').next());
+    let mut views = Vec::new();
+    for number in numbers.collect::<SortedSet<_>>() {
+        for directory in DIRECTORIES {
+            let path = Path::new("/mnt").join(number).join(directory);
+            let above = mounts.iter().filter(|mount| path.starts_with(&mount.target));
+            let Some(mount) = above.max_by_key(|mount| Path::new(&mount.target).components().count()) else { continue };
+            let rest = path.strip_prefix(&mount.target).unwrap();
+            let place = match &mount.kind {
+                MountKind::Bind { source, .. } => Place::Host(Path::new(source).join(rest)),
+                MountKind::Volume { source, options } => {
+                    let subpath = options.subpath.as_deref().unwrap_or_default();
+                    Place::Volume { name: source.clone(), path: Path::new(subpath).join(rest) }
+                }
+                MountKind::Image { .. } => Place::Image,
+                other => panic!("unexpected mount {other:?}"),
+            };
+            views.push(View { directory, place, is_writable: !mount.read_only });
+        }
+    }
+    views
+}
