@@ -76,7 +76,7 @@ run_tests_of_other_programs() {
     step "Traefik, buildx, Compose and SeaweedFS"
     if [ -d target/tools/bin ]; then
         SHOAL_TRAEFIK=$PWD/target/tools/bin/traefik SHOAL_DOCKER_PLUGINS=$PWD/target/tools \
-            run_tests 1 -- --ignored traefik:: buildx:: build_sources:: s3_backups:: || status=1
+            run_tests 1 -- --ignored traefik:: buildx:: build_sources:: s3_backups:: compose::generated_ || status=1
     else
         echo "SKIPPED, because these programs are installed with micromamba, which is missing"
     fi

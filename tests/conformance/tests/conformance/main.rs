@@ -3,6 +3,7 @@
 
 #![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
+mod compose;
 mod copy;
 mod daemons;
 mod manual;
