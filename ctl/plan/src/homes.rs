@@ -2,7 +2,7 @@
 
 mod socket;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, MountType, ServiceSpec};
 use shoal_compose::Stack;
@@ -12,6 +12,7 @@ use shoal_syntax::namespaces::{Namespaces, Owner};
 pub(crate) use self::socket::SocketGroup;
 use crate::directory::{normalize, overlap};
 use crate::facts::{Input, SwarmFacts};
+use crate::held_binds::{HeldBind, HeldBinds};
 use crate::host_paths::{Location, found_paths, is_socket_or_device, is_system_path};
 use crate::ports::{bound_ports, node_with_address};
 use crate::spec::{
@@ -37,12 +38,14 @@ pub(crate) struct BoundPaths<'a> {
     pub(crate) project_node: Option<String>,
     /// Where its new host paths were found.
     pub(crate) host_paths: Option<&'a Location>,
+    /// The binds of earlier releases.
+    pub(crate) held: &'a HeldBinds,
 }
 
 /// Gives the service a home if it needs one. `spec` has its final mounts. Returns a warning if it cannot have one.
 pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, bound: BoundPaths<'_>) -> Option<String> {
     let node_of_paths = bound.project_node.or_else(|| record_host_paths(spec, input, bound.host_paths));
-    let needs_host = node_of_paths.is_some() || uses_host(spec, input);
+    let needs_host = node_of_paths.is_some() || uses_host(spec, input) || mounts_earlier_data(spec, bound.held);
     let needs_home = needs_host || mounts(spec).any(is_shared_volume) || shares_namespace(spec, input.stack);
     let is_undecided = !spec.labels.contains_key(HOME);
     if needs_home && is_undecided {
@@ -112,6 +115,13 @@ fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
     let is_single_in_host = is_single && (joins_host_namespace || joins_host_network);
     let needs_path = binds(spec).any(|mount| needs_host_path(mount, is_single && knows_host(spec, input.swarm), input));
     needs_path || binds_through_volume || has_devices || has_port_on_address || is_single_in_host
+}
+
+/// Returns whether the service mounts a host path that the stack has written to, even if no service does any more.
+fn mounts_earlier_data(spec: &ServiceSpec, held: &HeldBinds) -> bool {
+    let has_data = |bind: &&HeldBind| bind.is_writable && bind.node.is_some() && !is_system_path(&bind.path);
+    let was_written = |path: &PathBuf| held.iter().filter(has_data).any(|bind| overlap(path, &bind.path));
+    binds(spec).map(source_path).any(|path| !is_system_path(&path) && was_written(&path))
 }
 
 /// Returns whether "the host" means a certain node: the client's, or the service's home.

@@ -161,8 +161,9 @@ impl NewHostPath<'_> {
 
     fn is_shared_by_all(&self, answers: &[NodeHostPaths]) -> bool {
         let answered: Vec<_> = answers.iter().filter(|node| node.error.is_empty()).collect();
-        let identities: SortedSet<_> = answered.iter().map(|it| Some(&it.paths.get(&self.key())?.identity)).collect();
-        answered.len() > 1 && identities.len() == 1
+        let found: Vec<_> = answered.iter().map(|node| node.paths.get(&self.key())).collect();
+        // Hosts that were cloned from one image report the same identity for their own directories, so the rest counts too.
+        found.len() > 1 && found.iter().all(|it| *it == found[0])
     }
 
     fn key(&self) -> String {

@@ -206,7 +206,8 @@ impl<'a> Plan<'a> {
             sent_paths::set_labels(spec, input, &mounted.immutable);
         }
         self.socket_group.set_labels(spec);
-        let bound = BoundPaths { project_node: mounted.node, host_paths: self.host_paths.get(&spec.name) };
+        let bound =
+            BoundPaths { project_node: mounted.node, host_paths: self.host_paths.get(&spec.name), held: &self.held };
         notes.extend(homes::set_labels(spec, input, bound));
         mounter.allow_creation(spec, &self.held);
     }
@@ -235,7 +236,7 @@ impl<'a> Plan<'a> {
         }
         // A path that another service has begun to write to now ties this one to a node.
         if mounted.immutable.len() < service.sent.len() {
-            let bound = BoundPaths { project_node: mounted.node, host_paths: None };
+            let bound = BoundPaths { project_node: mounted.node, host_paths: None, held: &self.held };
             notes.extend(homes::set_labels(&mut spec, self.input, bound));
             mounter.allow_creation(&mut spec, &self.held);
         }

@@ -1,7 +1,7 @@
 //! Which node a host path leads to.
 
 use shoal_api::types::{HostPath, NodeHostPaths};
-use shoal_syntax::label::HOME_PATHS_ON;
+use shoal_syntax::label::{HOME, HOME_PATHS_ON};
 
 use super::fake::World;
 
@@ -54,6 +54,20 @@ fn a_service_goes_to_the_one_node_that_has_its_path() {
         assert_eq!(place(with_answers(World::elsewhere(), answers), DB), elsewhere, "{answers:?}");
         assert_eq!(place(with_answers(World::on_node(), answers), DB), on_node, "{answers:?}");
     }
+}
+
+#[test]
+fn an_empty_directory_on_a_cloned_host_is_not_taken_for_the_data() {
+    // The empty directory's identity is its node's ID.
+    assert_eq!(place(with_answers(World::elsewhere(), ["empty", "a"]), DB), "b");
+}
+
+#[test]
+fn a_reader_stays_with_what_an_earlier_service_wrote() {
+    let mut world = World::elsewhere();
+    world.up(DB);
+    world.up("viewer: {volumes: ['/srv/db:/d:ro']}");
+    assert_eq!(world.spec("viewer").labels[HOME], "true");
 }
 
 #[test]
