@@ -8,7 +8,7 @@ use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
 use shoal_collections::{IndirectSort, SortedMap};
-use shoal_syntax::reason::ErrorCode;
+use shoal_syntax::reason::{ErrorCode, TaskReason};
 
 use super::progress::is_by_node;
 use super::tasks::slot_or_node;
@@ -211,9 +211,14 @@ async fn find_service(client: &Client, reference: &str) -> Result<(Service, Opti
     }
 }
 
-/// Returns the ID of a task's container while the task is running.
+/// Returns the ID of a task's container while that runs. With Compose's life cycle, it need not be healthy.
 fn container(task: &Task) -> Option<&str> {
-    let status = task.status.container_status.as_ref().filter(|_| task.status.state == TaskState::Running)?;
+    let runs_unready = task.status.state == TaskState::Starting
+        && matches!(task.status.reason, Some(TaskReason::NotReady | TaskReason::Unhealthy));
+    if task.status.state != TaskState::Running && !runs_unready {
+        return None;
+    }
+    let status = task.status.container_status.as_ref()?;
     Some(status.container_id.as_str()).filter(|id| !id.is_empty())
 }
 

@@ -127,19 +127,29 @@ async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awa
     let all = stack_services(client, stack).await?;
     let selected = all.iter().filter(|service| names.contains(&service.spec.name)).cloned().collect();
     for stage in stages(stack, selected) {
-        let mut goals = SortedMap::new();
-        for service in &stage {
-            for (name, condition) in conditions(stack, service) {
-                if awaits(&service.spec.name, &name) {
-                    require_dependency(stack, &all, service, &name)?;
-                    goals.insert(name, Goal::from(condition));
-                }
-            }
-        }
-        readiness::until_reached(client, stack, goals).await?;
+        await_dependencies(client, stack, &all, &stage, awaits).await?;
         start_stage(client, stack, &all, stage).await?;
     }
     Ok(())
+}
+
+async fn await_dependencies(
+    client: &Client,
+    stack: &str,
+    all: &[Service],
+    dependents: &[Service],
+    awaits: Awaits<'_>,
+) -> Result<(), Error> {
+    let mut goals = SortedMap::new();
+    for service in dependents {
+        for (name, condition) in conditions(stack, service) {
+            if awaits(&service.spec.name, &name) {
+                require_dependency(stack, all, service, &name)?;
+                goals.insert(name, Goal::from(condition));
+            }
+        }
+    }
+    readiness::until_reached(client, stack, goals).await
 }
 
 async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<Service>) -> Result<(), Error> {
@@ -149,16 +159,20 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
     for service in stage {
         let containers = snapshot.containers(std::slice::from_ref(&service));
         let has_exited = !is_cron_job(&service) && containers.iter().any(has_exited_by_itself);
-        if !has_exited && !is_stopped(&service.spec) {
+        // A release that failed has left it waiting for its dependencies.
+        let is_held = readiness::expected_containers(&service) > 0 && snapshot.tasks_of(&service).next().is_none();
+        if !has_exited && !is_held && !is_stopped(&service.spec) {
             continue;
         }
-        if has_exited {
-            // The managers hold a forced update until the dependencies exist.
+        let replaces_tasks = has_exited || is_held;
+        if replaces_tasks {
+            // The managers hold a forced update until the dependencies are ready, which may never happen.
             let dependencies = select::dependencies(stack, &service.spec);
             dependencies.iter().try_for_each(|name| require_dependency(stack, all, &service, name))?;
+            await_dependencies(client, stack, all, std::slice::from_ref(&service), &|_, _| true).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
-        change(client, &service, &|spec| start_spec(spec, has_exited)).await?;
+        change(client, &service, &|spec| start_spec(spec, replaces_tasks)).await?;
         let replaced = snapshot
             .tasks_of(&service)
             .filter(|it| has_exited || has_ended(it) || it.desired_state >= TaskState::Shutdown);

@@ -152,7 +152,7 @@ pub(super) async fn until_started(
 }
 
 /// The tasks of a job or a global service are not known in advance, so it counts as one.
-fn expected_containers(service: &Service) -> u64 {
+pub(super) fn expected_containers(service: &Service) -> u64 {
     let mode = &service.spec.mode;
     let is_empty_job = mode.replicated_job.as_ref().is_some_and(|job| job.total_completions == Some(0));
     if is_cron_job(service) || is_empty_job {
