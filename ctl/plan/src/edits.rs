@@ -15,7 +15,7 @@ use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 pub use self::inference::infer_record;
 pub use self::overwrite::{Fetch, parts_of};
 use crate::directory::Directory;
-use crate::limits::FILES_NAMED_MAX;
+use crate::limits::{FILES_NAMED_MAX, ORIGINS_MAX};
 use crate::refusal::Refusal;
 use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
 use crate::transfers::CopyUpdate;
@@ -89,6 +89,12 @@ impl<'a> Comparison<'a> {
     /// # Errors
     /// Fails, naming the files, if a service has changed one that the checkout has edited too.
     pub fn send(&self, remote: &RemoteFiles) -> Result<Outcome, Refusal> {
+        if self.record.has_forgotten(&self.update.checkout) {
+            return Err(Refusal::new(
+                "the swarm no longer knows which files this checkout has fetched, so it cannot tell them from edits",
+                "run the command in a fresh checkout, or run `shoal compose fetch .` and delete the files that it keeps",
+            ));
+        }
         let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
         let mut conflicts = Vec::new();
         for path in self.known_paths() {
@@ -106,6 +112,7 @@ impl<'a> Comparison<'a> {
         }
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
+        outcome.record.drop_empty_files();
         Ok(outcome.in_order())
     }
 
@@ -140,24 +147,37 @@ impl<'a> Comparison<'a> {
         is_mounted && !lives_elsewhere && !path.is_empty() && path != RECORD_PATH
     }
 
+    /// Returns whether this checkout has fetched or restored the path.
+    fn has_own_version(&self, path: &str) -> bool {
+        self.record.files.get(path).is_some_and(|record| record.own.contains_key(&self.update.checkout))
+    }
+
+    fn sent(&self, path: &str) -> Option<&'a Version> {
+        self.record.files.get(path)?.sent.as_ref()
+    }
+
     /// Returns the version that this checkout's file is derived from.
     fn base(&self, path: &str) -> Option<&'a Version> {
-        let record = self.record.files.get(path)?;
-        let fetched_here = record.fetched.as_ref().filter(|fetched| fetched.checkout == self.update.checkout);
-        fetched_here.or(record.sent.as_ref())
+        match self.record.files.get(path)?.own.get(&self.update.checkout) {
+            Some(own) => own.as_ref(),
+            None => self.sent(path),
+        }
     }
 
     fn change(&self, path: &str) -> Change<'a> {
-        let record = self.record.files.get(path);
-        let fetched = record.and_then(|record| record.fetched.as_ref());
+        let has_own_version = self.has_own_version(path);
+        let was_sent_from_here = self.sent(path).is_some_and(|sent| sent.checkout == self.update.checkout);
         let Some(file) = self.local.get(path) else {
             // A fetched file has a service's data. One of another checkout may be ignored by version control.
-            let was_sent_from_here = self.base(path).is_some_and(|sent| sent.checkout == self.update.checkout);
-            let is_deleted = was_sent_from_here && fetched.is_none() && self.has_mounted_path_above(path);
+            let is_deleted = was_sent_from_here && !has_own_version && self.has_mounted_path_above(path);
             return if is_deleted { Change::Deleted } else { Change::Missing };
         };
-        let mut versions = self.base(path).into_iter().chain(fetched);
-        if versions.any(|version| self.is_same(file, version)) { Change::None } else { Change::Edited(file) }
+        let is_as_base = self.base(path).is_some_and(|base| self.is_same(file, base));
+        // A checkout that the record does not know may be a copy of one that has fetched the file.
+        let is_known = has_own_version || was_sent_from_here;
+        let mut others = self.record.files.get(path).into_iter().flat_map(FileRecord::own_versions);
+        let is_copied = !is_known && others.any(|version| self.is_same(file, version));
+        if is_as_base || is_copied { Change::None } else { Change::Edited(file) }
     }
 
     /// Someone who removes a whole mounted directory is more likely tidying up than asking to empty the swarm's.
@@ -185,7 +205,9 @@ impl<'a> Comparison<'a> {
     }
 
     fn note_absence(&self, path: &str, outcome: &mut Outcome) {
-        if let Some(FileRecord { sent: Some(sent), fetched: None }) = self.record.files.get(path)
+        if let Some(FileRecord { sent: Some(sent), own }) = self.record.files.get(path)
+            && own.is_empty()
+            && *sent != Version::unknown()
             && sent.state.kind != FileKind::Directory
         {
             outcome.kept.push(path.to_owned());
@@ -200,11 +222,16 @@ impl<'a> Comparison<'a> {
             (Some(_), None) | (None, Some(_)) => false,
         };
         let wanted = if let Change::Edited(file) = change { Some(&file.state) } else { None };
-        !is_found(self.base(path).map(|base| &base.state)) && !is_found(wanted)
+        // Version control has put the earlier file back over a fetched one. That is no request to discard the data.
+        let is_reverted = self.has_own_version(path)
+            && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
+            && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
+        let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
+        (is_changed_there || is_reverted) && !is_found(wanted)
     }
 
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
-        let mut new = with_owner_of(&file.state, found);
+        let mut new = self.with_owner(path, &file.state, found);
         // A mode that a service has set stays, as PostgreSQL needs for its directory.
         if let Some(found) = found.filter(|found| found.kind == new.kind)
             && self.base(path).is_none_or(|base| base.state.mode != found.mode)
@@ -212,9 +239,21 @@ impl<'a> Comparison<'a> {
             new.mode = found.mode;
         }
         if found.is_none_or(|found| !found.has_same_content(&new) || found.mode != new.mode) {
-            outcome.edits.push(self.edit(path, found, new));
+            outcome.edits.push(self.edit(path, found, new.clone()));
         }
-        outcome.record.files.insert(path.to_owned(), self.sent(file));
+        let known = outcome.record.files.entry(path.to_owned()).or_default();
+        match known.own.get_mut(&self.update.checkout) {
+            Some(own) => *own = Some(self.own_version(file, &new)),
+            None => known.sent = Some(self.version(file)),
+        }
+    }
+
+    /// A service often takes over its files when it starts, and must still be able to write to them after an edit. A fetch
+    /// leaves the owner only in the record.
+    fn with_owner(&self, path: &str, state: &FileState, found: Option<&FileState>) -> FileState {
+        let fetched = self.record.files.get(path).and_then(|record| record.own_versions().next());
+        let owned = found.or(fetched.map(|version| &version.state)).unwrap_or(state);
+        FileState { uid: owned.uid, gid: owned.gid, ..state.clone() }
     }
 
     /// Creates a directory at each mounted path that the copy would lack, as Docker does when it starts a container.
@@ -228,7 +267,7 @@ impl<'a> Comparison<'a> {
             outcome.edits.push(self.edit(&path, None, state.clone()));
             // The user may yet put a file there.
             let sent = Version { state, ..Version::default() };
-            outcome.record.files.entry(path).or_insert(FileRecord { sent: Some(sent), fetched: None });
+            outcome.record.files.entry(path).or_default().sent.get_or_insert(sent);
         }
     }
 
@@ -236,7 +275,11 @@ impl<'a> Comparison<'a> {
         for (path, mounted) in &self.update.paths {
             let known = record.paths.entry(self.update.volume.key(path)).or_default();
             known.is_written |= mounted.is_written;
-            known.origin.clone_from(&mounted.origin);
+            for origin in &mounted.origins {
+                known.origins.retain(|other| other != origin);
+                known.origins.push(origin.clone());
+            }
+            known.origins.drain(..known.origins.len().saturating_sub(ORIGINS_MAX));
         }
     }
 
@@ -252,8 +295,9 @@ impl<'a> Comparison<'a> {
         Version { state: file.state.clone(), checkout: self.update.checkout.clone(), stamp: file.stamp.clone() }
     }
 
-    fn sent(&self, file: &LocalFile) -> FileRecord {
-        FileRecord { sent: Some(self.version(file)), fetched: None }
+    /// `in_copy` has the file's owner in the swarm.
+    fn own_version(&self, file: &LocalFile, in_copy: &FileState) -> Version {
+        Version { state: FileState { uid: in_copy.uid, gid: in_copy.gid, ..file.state.clone() }, ..self.version(file) }
     }
 
     fn conflict(&self, paths: &[String]) -> Refusal {
@@ -285,13 +329,7 @@ fn apply_deletion(path: &str, found: Option<&FileState>, outcome: &mut Outcome) 
     if found.is_some() {
         outcome.edits.push(FileEdit { path: path.to_owned(), old: found.cloned(), ..FileEdit::default() });
     }
-    outcome.record.files.remove(path);
-}
-
-/// A service often takes over its files when it starts, and must still be able to write to them after an edit.
-fn with_owner_of(state: &FileState, found: Option<&FileState>) -> FileState {
-    match found {
-        Some(found) => FileState { uid: found.uid, gid: found.gid, ..state.clone() },
-        None => state.clone(),
+    if let Some(known) = outcome.record.files.get_mut(path) {
+        known.sent = None;
     }
 }

@@ -11,3 +11,8 @@ pub(crate) const INLINE_FILES_MAX: usize = 128;
 pub(crate) const SECRET_OR_CONFIG_NAME_LENGTH_MAX: usize = 64;
 /// The files that a message names. It counts the rest.
 pub(crate) const FILES_NAMED_MAX: usize = 10;
+/// The checkouts whose fetched files a copy's record remembers. A job that fetches into a new directory every night would
+/// otherwise let it grow without end.
+pub(crate) const FETCHING_CHECKOUTS_MAX: usize = 8;
+/// The checkouts by which another stack recognizes a copied path, for the same reason.
+pub(crate) const ORIGINS_MAX: usize = 32;

@@ -22,8 +22,9 @@ pub struct OtherCopy {
 /// Checks one path that this stack has no copy of yet. Returns a warning, if there is one.
 pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<Option<String>, Refusal> {
     let origins: Vec<String> = path.ancestors().filter_map(|base| origin_below(input, base, path)).collect();
-    let is_same = |origin: &str| !origin.is_empty() && origins.iter().any(|own| overlap(own.as_ref(), origin.as_ref()));
-    let has_written = |other: &&OtherCopy| other.record.paths.values().any(|it| it.is_written && is_same(&it.origin));
+    let is_same = |origin: &String| origins.iter().any(|own| overlap(own.as_ref(), origin.as_ref()));
+    let has_written =
+        |other: &&OtherCopy| other.record.paths.values().any(|it| it.is_written && it.origins.iter().any(is_same));
     let Some(OtherCopy { stack: other, .. }) = others.iter().find(has_written) else { return Ok(None) };
     if input.intent.uses_checkout {
         return Ok(None);

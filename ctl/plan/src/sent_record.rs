@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use shoal_api::types::FileState;
 use shoal_collections::SortedMap;
 
+use crate::limits::FETCHING_CHECKOUTS_MAX;
+
 /// The record's path in the volume.
 pub const RECORD_PATH: &str = ".shoal-sent.json";
 
@@ -17,6 +19,10 @@ pub struct SentRecord {
     /// The paths that services have mounted. The copy has nothing outside them.
     pub paths: SortedMap<String, MountedPath>,
     pub files: SortedMap<String, FileRecord>,
+    /// The checkouts that have had [versions of their own](FileRecord::own), the latest last. Only the last
+    /// [`FETCHING_CHECKOUTS_MAX`] still have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fetchers: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,20 +30,28 @@ pub struct SentRecord {
 pub struct MountedPath {
     /// A service could write to it since it was last replaced, so it may differ from every checkout.
     pub is_written: bool,
-    /// The local path that it stands for: a directory's identity, and the rest of the path below that directory.
-    pub origin: String,
+    /// The local paths that it stands for, the latest last. Each is a directory's identity, and the rest of the path below
+    /// that directory.
+    pub origins: Vec<String>,
 }
 
 /// What a checkout is compared with, to find its edits of one path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileRecord {
-    /// `None` if a service has created the file.
+    /// The last version that was sent and that has no data of a service. A checkout without a version of its own, such as
+    /// a fresh one, is compared with it. `None` if a service has created the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sent: Option<Version>,
-    /// What a checkout has fetched since, if that differs from `sent`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub fetched: Option<Version>,
+    /// By checkout: what it has fetched or restored, with its later edits. `None` if it has fetched the file's deletion.
+    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    pub own: SortedMap<String, Option<Version>>,
+}
+
+impl FileRecord {
+    pub(crate) fn own_versions(&self) -> impl Iterator<Item = &Version> {
+        self.own.values().flatten()
+    }
 }
 
 /// A file as a checkout had it.
@@ -52,12 +66,39 @@ pub struct Version {
     pub stamp: String,
 }
 
+impl Version {
+    /// Stands for a file that may have been sent, with whatever content.
+    pub(crate) fn unknown() -> Self {
+        Self::default()
+    }
+}
+
 impl SentRecord {
+    /// Makes room for a checkout's own versions.
+    pub(crate) fn add_fetcher(&mut self, checkout: &str) {
+        self.fetchers.retain(|known| known != checkout);
+        self.fetchers.push(checkout.to_owned());
+        let kept = &self.fetchers[self.fetchers.len().saturating_sub(FETCHING_CHECKOUTS_MAX)..];
+        for file in self.files.values_mut() {
+            file.own.retain(|owner, _| kept.contains(owner));
+        }
+        self.drop_empty_files();
+    }
+
+    /// Returns whether the checkout has fetched files that are no longer on record, and would look like its edits.
+    pub(crate) fn has_forgotten(&self, checkout: &str) -> bool {
+        self.fetchers.iter().rev().skip(FETCHING_CHECKOUTS_MAX).any(|known| known == checkout)
+    }
+
+    pub(crate) fn drop_empty_files(&mut self) {
+        self.files.retain(|_, file| *file != FileRecord::default());
+    }
+
     /// Returns the state of a local file that still has a recorded stamp.
     #[must_use]
     pub fn state_with_stamp(&self, path: &str, stamp: &str) -> Option<&FileState> {
         let record = self.files.get(path)?;
-        let mut versions = record.sent.iter().chain(&record.fetched);
+        let mut versions = record.sent.iter().chain(record.own_versions());
         versions.find(|version| !stamp.is_empty() && version.stamp == stamp).map(|version| &version.state)
     }
 }

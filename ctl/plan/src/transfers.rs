@@ -168,7 +168,10 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let mut paths = SortedMap::new();
     for (path, storage) in own() {
         if is_needed(path, storage, uses) || (covers_deployed && deployed.contains(path)) {
-            paths.insert(path.clone(), MountedPath { is_written: uses.is_written(path), origin: origin(input, path) });
+            paths.insert(
+                path.clone(),
+                MountedPath { is_written: uses.is_written(path), origins: origin(input, path).into_iter().collect() },
+            );
         }
     }
     let elsewhere = decisions.iter().filter(|(path, storage)| !is_in_volume(storage) && has_state(path, storage, uses));
@@ -191,8 +194,8 @@ fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> boo
 }
 
 /// Names a local path by a directory above it that exists, so that the name survives a rename of that directory.
-fn origin(input: Input<'_>, path: &Path) -> String {
-    origin_below(input, Directory::of(input.stack).base_of(path), path).unwrap_or_default()
+fn origin(input: Input<'_>, path: &Path) -> Option<String> {
+    origin_below(input, Directory::of(input.stack).base_of(path), path)
 }
 
 pub(crate) fn origin_below(input: Input<'_>, base: &Path, path: &Path) -> Option<String> {

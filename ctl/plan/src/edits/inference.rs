@@ -1,7 +1,7 @@
 //! Works out the record of a volume that a release before format version 17 has filled, and that has none.
 //!
-//! The fill kept the files' modification times, so a file that is older than the volume is still as it was sent. Where
-//! the times prove nothing, the record gets no entry, and any difference is a conflict.
+//! A local file that has not changed since the fill is the one that was sent. The times of the volume's files prove
+//! nothing, because a service can set them. For any other local file, a difference is therefore a conflict.
 
 use shoal_api::types::{FileKind, Timestamp};
 
@@ -9,7 +9,7 @@ use super::{LocalFiles, RemoteFiles};
 use crate::sent_record::{FileRecord, MountedPath, SentRecord, Version};
 use crate::transfers::CopyUpdate;
 
-/// `remote` has all that is at and below the update's paths, and `created_at` is the volume's creation time.
+/// `remote` has the copy's versions of the local files, and `created_at` is the volume's creation time.
 #[must_use]
 pub fn infer_record(
     update: &CopyUpdate,
@@ -22,13 +22,17 @@ pub fn infer_record(
     let mut record = SentRecord::default();
     for (path, file) in local {
         let is_unedited = file.changed_at <= filled_at.unix_timestamp_nanos();
-        let untouched =
-            remote.get(path).filter(|it| it.kind == FileKind::Directory || it.modified <= filled_at.unix_timestamp());
-        let Some(state) = (if is_unedited { Some(&file.state) } else { untouched }) else { continue };
-        let sent = Version { state: state.clone(), ..Version::default() };
-        record.files.insert(path.clone(), FileRecord { sent: Some(sent), fetched: None });
+        let sent = if is_unedited {
+            Version { state: file.state.clone(), ..Version::default() }
+        } else if file.state.kind != FileKind::Directory && !remote.contains_key(path) {
+            // Either the user has added it, or a service has deleted it.
+            Version::unknown()
+        } else {
+            continue;
+        };
+        record.files.insert(path.clone(), FileRecord { sent: Some(sent), ..FileRecord::default() });
     }
     let root = update.volume.key(&update.volume.root);
-    record.paths.insert(root, MountedPath { is_written: true, origin: String::new() });
+    record.paths.insert(root, MountedPath { is_written: true, origins: Vec::new() });
     record
 }

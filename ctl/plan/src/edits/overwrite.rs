@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{FileEdit, FileKind};
+use shoal_api::types::{FileEdit, FileKind, FileState};
 
-use super::{Change, Comparison, LocalFiles, Outcome, RemoteFiles, with_owner_of};
+use super::{Change, Comparison, LocalFile, LocalFiles, Outcome, RemoteFiles};
 use crate::copies::CopyVolume;
+use crate::directory::overlap;
 use crate::facts::Input;
-use crate::sent_record::{FileRecord, MountedPath, SentRecord};
+use crate::sent_record::{FileRecord, MountedPath, SentRecord, Version};
 use crate::transfers::CopyUpdate;
 
 /// What a fetch does to the checkout. The paths are those in the volume, and a directory comes before its entries.
@@ -40,7 +41,12 @@ pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<Co
         };
         parts.retain(|part| left_out.iter().all(|root| !part.starts_with(root)));
         if !parts.is_empty() {
-            let paths = parts.into_iter().map(|part| (part, MountedPath::default())).collect();
+            let writable = || volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
+            let describe = |part: PathBuf| {
+                let is_written = writable().any(|mount| overlap(&part, &volume.mounted_path(mount)));
+                (part, MountedPath { is_written, ..MountedPath::default() })
+            };
+            let paths = parts.into_iter().map(describe).collect();
             updates.push(CopyUpdate { left_out, ..CopyUpdate::new(input, volume, paths) });
         }
     }
@@ -52,21 +58,51 @@ impl Comparison<'_> {
     #[must_use]
     pub fn replace(&self, remote: &RemoteFiles) -> Outcome {
         let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
-        outcome.record.files.retain(|path, _| !self.covers(path));
+        let checkout = &self.update.checkout;
         for (path, found) in remote.iter().filter(|(path, _)| self.covers(path) && !self.local.contains_key(*path)) {
             outcome.edits.push(FileEdit { path: path.clone(), old: Some(found.clone()), ..FileEdit::default() });
         }
+        for (path, known) in outcome.record.files.iter_mut() {
+            if self.covers(path) && !self.local.contains_key(path) {
+                known.sent = None;
+                known.own.remove(checkout);
+            }
+        }
         for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
             let found = remote.get(path);
-            if found.is_none_or(|found| !found.has_same_content(&file.state)) {
-                outcome.edits.push(self.edit(path, found, with_owner_of(&file.state, found)));
+            let new = self.with_owner(path, &file.state, found);
+            // The mode that a service has set stays, unless the user has changed it too.
+            let has_new_mode = self.base(path).is_some_and(|base| base.state.mode != new.mode);
+            let differs = |found: &FileState| !found.has_same_content(&new) || (has_new_mode && found.mode != new.mode);
+            if found.is_none_or(differs) {
+                outcome.edits.push(self.edit(path, found, new.clone()));
             }
-            outcome.record.files.insert(path.clone(), self.sent(file));
+            let known = outcome.record.files.entry(path.clone()).or_default();
+            if self.is_restored(path, file) {
+                known.own.insert(checkout.clone(), Some(self.own_version(file, &new)));
+            } else {
+                known.own.remove(checkout);
+                known.sent = Some(self.version(file));
+            }
         }
-        for (_, mounted) in outcome.record.paths.iter_mut().filter(|(path, _)| self.covers(path)) {
-            mounted.is_written = false;
+        if !self.update.paths.values().any(|part| part.is_written) {
+            for (_, mounted) in outcome.record.paths.iter_mut().filter(|(path, _)| self.covers(path)) {
+                mounted.is_written = false;
+            }
         }
+        outcome.record.add_fetcher(checkout);
         outcome.in_order()
+    }
+
+    /// Returns whether a replaced file may have a service's data, which another checkout's file must not overwrite. A file
+    /// that the command names is taken for the user's own work, unless it was fetched.
+    fn is_restored(&self, path: &str, file: &LocalFile) -> bool {
+        let is_as_sent = self.sent(path).is_some_and(|sent| sent.state.has_same_content(&file.state));
+        !is_as_sent && (self.has_own_version(path) || !self.is_named(path))
+    }
+
+    fn is_named(&self, path: &str) -> bool {
+        self.update.paths.contains_key(&self.update.volume.local_path(path))
     }
 
     /// Takes the copy's version wherever a service has made a change, and for a file that the command names.
@@ -79,7 +115,8 @@ impl Comparison<'_> {
             let local = self.local.get(path).map(|file| &file.state);
             let found = remote.get(path);
             let change = self.change(path);
-            let is_named = self.update.paths.contains_key(&self.update.volume.local_path(path));
+            let is_named = self.is_named(path);
+            let may_be_new = self.base(path).is_none_or(|base| *base == Version::unknown() && !is_named);
             let is_edited = matches!(change, Change::Edited(_) | Change::Deleted);
             let is_unsent = is_edited && !is_named && !self.is_conflict(path, change, found);
             // An edit has put a file or a symlink in place of the directory above it.
@@ -93,7 +130,7 @@ impl Comparison<'_> {
                 _ if is_unsent || is_obstructed => fetch.unsent.push(path.clone()),
                 (_, Some(_)) => fetch.taken.push(path.clone()),
                 // The only copy of a file that was never sent is not deleted.
-                (Some(_), None) if self.base(path).is_none() => fetch.unsent.push(path.clone()),
+                (Some(_), None) if may_be_new => fetch.unsent.push(path.clone()),
                 (Some(_), None) => fetch.deleted.push(path.clone()),
             }
         }
@@ -104,20 +141,31 @@ impl Comparison<'_> {
     #[must_use]
     pub fn after_fetch(&self, remote: &RemoteFiles, now: &LocalFiles) -> SentRecord {
         let mut record = self.record.clone();
+        let checkout = &self.update.checkout;
         for (path, file) in now.iter().filter(|(path, _)| self.covers(path)) {
-            if remote.get(path).is_none_or(|found| !found.has_same_content(&file.state)) {
-                continue;
-            }
+            let Some(found) = remote.get(path).filter(|found| found.has_same_content(&file.state)) else { continue };
             let known = record.files.entry(path.clone()).or_default();
             // Other checkouts of the same commit have the file that was here, and it is not their edit.
             if *known == FileRecord::default() {
                 let overwritten = self.local.get(path).filter(|before| !before.state.has_same_content(&file.state));
                 known.sent = overwritten.map(|before| self.version(before));
             }
-            let is_as_sent = known.sent.as_ref().is_some_and(|sent| self.is_same(file, sent));
-            known.fetched = if is_as_sent { None } else { Some(self.version(file)) };
+            if known.sent.as_ref().is_some_and(|sent| self.is_same(file, sent)) {
+                known.own.remove(checkout);
+            } else {
+                known.own.insert(checkout.clone(), Some(self.own_version(file, found)));
+            }
         }
-        record.files.retain(|path, _| !self.covers(path) || remote.contains_key(path) || now.contains_key(path));
+        for (path, known) in record.files.iter_mut() {
+            let is_gone = self.covers(path) && !remote.contains_key(path) && !now.contains_key(path);
+            // What was sent stays on record, so that other checkouts do not send it again.
+            if is_gone && known.sent.is_some() {
+                known.own.insert(checkout.clone(), None);
+            } else if is_gone {
+                known.own.remove(checkout);
+            }
+        }
+        record.add_fetcher(checkout);
         record
     }
 }

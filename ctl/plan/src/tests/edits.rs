@@ -4,6 +4,7 @@ use shoal_api::types::{FileEdit, FileKind, FileState, Timestamp};
 use shoal_collections::SortedMap;
 
 use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles, infer_record};
+use crate::limits::FETCHING_CHECKOUTS_MAX;
 use crate::*;
 
 /// Contents by name, in the mounted directory `./data`.
@@ -79,6 +80,16 @@ impl Copy {
         Ok(())
     }
 
+    fn use_checkout(&mut self, name: &str) {
+        self.update.checkout = name.to_owned();
+    }
+
+    fn replace(&mut self, checkout: &Files) {
+        let outcome = self.compare(&local(checkout)).replace(&states(&self.files));
+        self.apply(outcome.edits);
+        self.record = outcome.record;
+    }
+
     fn fetch(&mut self, checkout: &mut Files) {
         let before = local(checkout);
         let remote = states(&self.files);
@@ -145,13 +156,66 @@ fn a_fetch_does_not_turn_another_checkouts_seed_into_an_edit() {
 }
 
 #[test]
+fn another_checkouts_seed_does_not_overwrite_repaired_or_restored_data() {
+    let mut copy = Copy::filled_with("db=seed");
+    copy.files = files("db=rows");
+    copy.fetch(&mut files("db=seed"));
+    copy.up(&files("db=repaired")).unwrap();
+    copy.use_checkout("second");
+    copy.up(&files("db=seed")).unwrap();
+    assert_eq!(copy.files, files("db=repaired"));
+    copy.replace(&files("db=restored"));
+    copy.use_checkout("third");
+    copy.up(&files("db=seed")).unwrap();
+    assert_eq!(copy.files, files("db=restored"));
+}
+
+#[test]
+fn a_seed_that_version_control_has_put_back_is_a_conflict() {
+    let mut copy = Copy::filled_with("db=seed");
+    copy.files = files("db=rows");
+    copy.fetch(&mut files("db=seed"));
+    copy.up(&files("db=seed")).unwrap_err();
+    copy.replace(&files("db=seed"));
+    copy.up(&files("db=seed")).unwrap();
+    assert_eq!(copy.files, files("db=seed"));
+}
+
+#[test]
+fn what_a_service_has_deleted_is_not_sent_again() {
+    let mut copy = Copy::filled_with("install=1");
+    copy.files = files("install=1 wal1=1");
+    let mut first = files("install=1");
+    copy.fetch(&mut first);
+    copy.files = files("wal2=2");
+    for other in 0..FETCHING_CHECKOUTS_MAX {
+        copy.use_checkout("first");
+        copy.up(&first).unwrap();
+        copy.use_checkout(&other.to_string());
+        copy.fetch(&mut files("install=1"));
+    }
+    copy.use_checkout("first");
+    assert!(copy.up(&first).unwrap_err().problem.contains("no longer knows"));
+    assert_eq!(copy.files, files("wal2=2"));
+}
+
+#[test]
+fn a_restored_file_gets_the_owner_that_it_had_when_it_was_fetched() {
+    let mut copy = Copy::filled_with("");
+    let mut remote = states(&files("db=rows"));
+    remote.get_mut("files/data/db").unwrap().uid = 999;
+    let fetched = local(&files("db=rows"));
+    copy.record = copy.compare(&local(&files(""))).after_fetch(&remote, &fetched);
+    let edits = copy.compare(&fetched).replace(&states(&files(""))).edits;
+    assert_eq!(edits[0].new.as_ref().unwrap().uid, 999);
+}
+
+#[test]
 fn a_replacement_makes_the_copy_equal_to_the_checkout() {
     let mut copy = Copy::filled_with("a=1");
     copy.files = files("a=9 s=9");
     let checkout = files("a=2 b=1");
-    let outcome = copy.compare(&local(&checkout)).replace(&states(&copy.files));
-    copy.apply(outcome.edits);
-    copy.record = outcome.record;
+    copy.replace(&checkout);
     assert_eq!(copy.files, checkout);
     assert!(copy.compare(&local(&checkout)).edited_paths().is_empty());
 }
@@ -170,18 +234,17 @@ fn an_edit_keeps_the_owner_and_the_mode_that_a_service_has_set() {
 }
 
 #[test]
-fn without_a_record_only_times_can_prove_that_a_side_is_unchanged() {
+fn without_a_record_only_a_local_file_from_before_the_fill_is_known_to_be_unchanged() {
     let filled_at: Timestamp = serde_json::from_str("\"1970-01-01T00:01:00Z\"").unwrap();
-    for (changed_here, changed_there, expected) in
-        [(10, 10, Some("remote")), (10, 90, Some("remote")), (90, 10, Some("local")), (90, 90, None)]
-    {
-        let mut copy = Copy::filled_with("a=remote");
-        let mut local = local(&files("a=local"));
-        local.values_mut().for_each(|file| file.changed_at = changed_here * 1_000_000_000);
-        let mut remote = states(&copy.files);
-        remote.values_mut().for_each(|file| file.modified = changed_there);
-        copy.record = infer_record(&copy.update, &local, &remote, filled_at);
-        assert_eq!(copy.send(&local).ok().map(|()| copy.files["a"].as_str()), expected);
+    for in_copy in ["a=remote", ""] {
+        for (changed_here, is_conflict) in [(10, false), (90, true)] {
+            let mut copy = Copy::filled_with(in_copy);
+            let mut local = local(&files("a=local"));
+            local.values_mut().for_each(|file| file.changed_at = changed_here * 1_000_000_000);
+            copy.record = infer_record(&copy.update, &local, &states(&copy.files), filled_at);
+            assert_eq!(copy.send(&local).is_err(), is_conflict);
+            assert_eq!(copy.files, files(in_copy));
+        }
     }
 }
 
@@ -229,7 +292,7 @@ fn what_a_service_has_written_is_lost_only_to_an_edit_of_its_fetched_value() {
 
 #[test]
 fn the_record_keeps_its_stored_form() {
-    let stored = r#"{"paths":{"files/data":{"is_written":true,"origin":"12ab/data"}},"files":{"files/data/a":{"sent":{"state":{"Kind":"file","Content":"00ff","Size":2,"Mode":420,"UID":1000,"GID":100,"Modified":7},"checkout":"12ab","stamp":"1-2-3-4"},"fetched":{"state":{"Kind":"symlink","Content":"b","Mode":511,"Modified":8},"checkout":"34cd"}}}}"#;
+    let stored = r#"{"paths":{"files/data":{"is_written":true,"origins":["12ab/data"]}},"files":{"files/data/a":{"sent":{"state":{"Kind":"file","Content":"00ff","Size":2,"Mode":420,"UID":1000,"GID":100,"Modified":7},"checkout":"12ab","stamp":"1-2-3-4"},"own":{"34cd":{"state":{"Kind":"symlink","Content":"b","Mode":511,"Modified":8},"checkout":"34cd"},"56ef":null}}},"fetchers":["34cd","56ef"]}"#;
     let record: SentRecord = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&record).unwrap(), stored);
     assert_eq!(RECORD_PATH, ".shoal-sent.json");

@@ -133,6 +133,11 @@ impl<'a> Copies<'a> {
         for path in update.outermost_paths().map(|path| update.volume.key(path)) {
             if found.get(&path).is_some_and(|it| it.kind == FileKind::Directory) {
                 self.check_directory_can_be_replaced(update, local.contains_key(&path))?;
+            } else if record.paths.contains_key(&path) && found.contains_key(&path) && !local.contains_key(&path) {
+                return Err(Error::usage(
+                    format!("this checkout lacks {}, so the swarm's file would be deleted", self.describe(update)),
+                    "to empty it, create an empty file and run the command again",
+                ));
             }
         }
         let outcome = Comparison { directory, update, record: &record, local: &local }.replace(&found);
@@ -180,6 +185,13 @@ impl<'a> Copies<'a> {
             }
             downloads.push(download);
         }
+        // The downloaded files belong to this user. The record keeps their owners for `replace`.
+        for (path, in_copy) in remote.examine(found.keys().cloned().collect()).await? {
+            if let Some(state) = found.get_mut(&path) {
+                state.uid = in_copy.uid;
+                state.gid = in_copy.gid;
+            }
+        }
         let comparison = Comparison { directory, update, record: &record, local: &local };
         let fetch = comparison.fetch(&found);
         apply(&fetch, update, &downloads)?;
@@ -187,7 +199,7 @@ impl<'a> Copies<'a> {
         let now = self.disk.local_files(update, &record)?;
         remote.apply(copy, &update.volume, Vec::new(), &comparison.after_fetch(&found, &now)).await?;
         if !fetch.unsent.is_empty() {
-            note(&format!("Keeping the edits of {}, which the next `up` sends", comparison.list(&fetch.unsent)));
+            note(&format!("Keeping the edits of {}, which are not sent yet", comparison.list(&fetch.unsent)));
         }
         let writers = update.running_writers(&self.swarm);
         if !writers.is_empty() && fetch.taken.len() > 1 {

@@ -193,6 +193,8 @@ fn projects_of_the_last_release_keep_their_records_and_take_edits() {
     site.edit("prometheus/prometheus/prometheus.yml", |text| {
         format!("global: {{external_labels: {{site: edited}}}}\n{text}")
     });
+    // Nothing tells which side has changed a file since that release copied it.
+    site.shoal("prometheus", "compose replace ./prometheus/prometheus.yml");
     site.shoal("gitea", "compose fetch ./gitea/gitea/app.ini");
     site.edit("gitea/gitea/gitea/app.ini", |text| format!("APP_NAME=Edited\n{text}"));
     BOTH.iter().for_each(|project| drop(site.shoal(project, "compose up -d")));
