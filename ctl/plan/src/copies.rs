@@ -58,6 +58,31 @@ pub fn stack_of_copy(volume: &str) -> Option<&str> {
     volume.split_once(INFIX).map(|(stack, _)| stack)
 }
 
+/// The paths that some Compose files mount, in any profile.
+#[derive(Clone, Debug)]
+pub struct NamedPaths {
+    pub directory: Directory,
+    /// With their symlinks resolved.
+    pub paths: Vec<PathBuf>,
+}
+
+impl NamedPaths {
+    /// Returns whether they include all that services may have written to a volume. Other files may share the volume.
+    #[must_use]
+    pub fn cover(&self, volume: &str, record: Option<&SentRecord>) -> bool {
+        let roots = self.paths.iter().flat_map(|path| path.ancestors());
+        let mut candidates = roots.flat_map(|root| CopyVolume::named_after(&self.directory, root));
+        let Some(copy) = candidates.find(|copy| copy.name == volume) else { return false };
+        let is_named = |local: &Path| self.paths.iter().any(|named| local.starts_with(named));
+        match record {
+            Some(record) => {
+                record.paths.iter().all(|(inner, path)| !path.is_written || is_named(&copy.local_path(inner)))
+            }
+            None => is_named(&copy.root),
+        }
+    }
+}
+
 impl CopyVolume {
     pub(crate) fn new(directory: &Directory, root: &Path) -> Self {
         let prefix = format!("{}{INFIX}", directory.stack);

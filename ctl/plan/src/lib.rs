@@ -20,6 +20,7 @@ mod intent;
 mod life_cycle;
 mod limits;
 mod mounts;
+mod moved_paths;
 mod notes;
 mod old_swarm;
 pub mod one_off;
@@ -35,7 +36,7 @@ mod spec;
 mod transfers;
 mod uses;
 
-pub use copies::{CopyOnNode, CopyVolume, stack_of_copy};
+pub use copies::{CopyOnNode, CopyVolume, NamedPaths, stack_of_copy};
 pub use directory::{Directory, normalize};
 pub use facts::{Disk, FileInfo, Found, HOMES_VERSION, Input, SwarmFacts};
 pub use intent::{Intent, Meaning, Names, Recreate};

@@ -48,3 +48,10 @@ pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: 
         Storage::Copy(volume) => format!("{name} is copied to the volume {}", volume.name),
     }
 }
+
+pub(crate) fn describe_output(relative: &Path) -> String {
+    let name = relative.display();
+    format!(
+        "{WARNING}what the command writes to {name} stays in the swarm; `shoal compose fetch {name}` brings it here"
+    )
+}

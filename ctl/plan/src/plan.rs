@@ -17,13 +17,13 @@ use crate::life_cycle::{self, ContainerIdentity};
 use crate::mounts::Mounter;
 use crate::notes::{self, WARNING};
 use crate::other_stacks::{self, OtherCopy};
-use crate::paths::{self, Decisions};
+use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::refusal::Refusal;
 use crate::sent_paths::{self, Deployment, Refreshed};
 use crate::spec::{mounts, volume_label};
 use crate::transfers::{Images, Transfers, is_needed};
 use crate::uses::Uses;
-use crate::{anonymous, one_off};
+use crate::{anonymous, moved_paths, one_off};
 
 /// What the nodes must be asked before a plan is made.
 #[derive(Debug, Default)]
@@ -43,15 +43,23 @@ impl Questions {
         let deployment = Deployment::new(input);
         let held = HeldBinds::of(input.swarm);
         let uses = Uses::collect(input, &held, &deployment.refreshed);
-        let directory = Directory::of(input.stack);
-        let roots: SortedSet<_> = uses.paths().into_iter().flat_map(|path| path.ancestors()).collect();
-        let candidates = roots.into_iter().flat_map(|root| CopyVolume::named_after(&directory, root));
         let new_paths = host_paths::new_host_paths(input, &uses, &held).into_iter().map(|mount| mount.path);
         Self {
-            copies: candidates.filter(|copy| copy.exists_in(input.swarm)).collect(),
+            copies: existing_copies(input, &uses),
             host_paths: new_paths.collect::<SortedSet<_>>().into_iter().collect(),
         }
     }
+}
+
+/// Returns the volumes that may have data for the paths, or for others in the project's directory.
+fn existing_copies(input: Input<'_>, uses: &Uses<'_>) -> Vec<CopyVolume> {
+    let directory = Directory::of(input.stack);
+    let mut roots: SortedSet<_> = uses.paths().into_iter().flat_map(|path| path.ancestors()).collect();
+    if !roots.is_empty() {
+        roots.insert(&directory.path);
+    }
+    let candidates = roots.into_iter().flat_map(|root| CopyVolume::named_after(&directory, root));
+    candidates.filter(|copy| copy.exists_in(input.swarm)).collect()
 }
 
 /// The decisions for one release.
@@ -84,6 +92,9 @@ impl<'a> Plan<'a> {
         let socket_group = SocketGroup::new(input);
         let plan = Self { transfers, input, refreshed, held, uses, decisions, host_paths, socket_group };
         refusals.extend(plan.check_copies_are_reachable());
+        let copies = existing_copies(input, &plan.uses);
+        let new_written = plan.new_paths().filter(|path| plan.uses.is_written(path));
+        refusals.extend(new_written.filter_map(|path| moved_paths::check(input, &plan.uses, &copies, path)));
         if refusals.is_empty() { Ok(plan) } else { Err(refusals) }
     }
 
@@ -113,8 +124,17 @@ impl<'a> Plan<'a> {
         refusals
     }
 
-    /// Returns the paths that the stack gets a first copy of. [`Self::check_other_stacks`] is needed only for those.
-    pub fn new_copied_paths(&self) -> impl Iterator<Item = &PathBuf> {
+    /// Returns the paths that the stack copies or binds for the first time. [`Self::check_other_stacks`] is needed only for
+    /// those.
+    pub fn new_paths(&self) -> impl Iterator<Item = &PathBuf> {
+        let is_new_bind = |(path, storage): &(&PathBuf, &Storage)| {
+            let is_bound_here = matches!(storage, Storage::Bind { reason: BindReason::Here, .. });
+            is_bound_here && self.is_needed(path) && self.held.iter().all(|bind| bind.path != **path)
+        };
+        self.new_copied_paths().chain(self.decisions.iter().filter(is_new_bind).map(|(path, _)| path))
+    }
+
+    fn new_copied_paths(&self) -> impl Iterator<Item = &PathBuf> {
         let swarm = self.input.swarm;
         self.transfers.copies.iter().flat_map(move |update| {
             let volume = &update.volume;
@@ -132,7 +152,7 @@ impl<'a> Plan<'a> {
     pub fn check_other_stacks(&self, others: &[OtherCopy]) -> Result<Vec<String>, Vec<Refusal>> {
         let mut warnings = Vec::new();
         let mut refusals = Vec::new();
-        for path in self.new_copied_paths() {
+        for path in self.new_paths() {
             match other_stacks::check(self.input, path, others) {
                 Ok(warning) => warnings.extend(warning),
                 Err(refusal) => refusals.push(refusal),
@@ -151,9 +171,26 @@ impl<'a> Plan<'a> {
                 lines.push(notes::describe(self.input, &self.uses, path, storage));
             }
         }
+        lines.extend(self.warn_of_one_off_output());
         lines.extend(self.socket_group.warning.clone());
         lines.retain(|line| !quiet || line.starts_with(WARNING));
         lines
+    }
+
+    /// A path that only a one-off task writes is probably its output, which the user expects to find in the checkout.
+    fn warn_of_one_off_output(&self) -> Vec<String> {
+        let Input { intent, swarm, stack, .. } = self.input;
+        let mut warnings = Vec::new();
+        for used in self.uses.all.iter().filter(|it| it.is_writable) {
+            let is_of_one_off = used.spec.is_some_and(|spec| intent.one_off.as_ref() == Some(&spec.name));
+            if let Some(Storage::Copy(volume)) = self.decisions.get(&used.path)
+                && is_of_one_off
+                && volume.deployed_mounts(swarm).all(|mount| volume.mounted_path(mount) != used.path)
+            {
+                warnings.push(notes::describe_output(&Directory::of(stack).relative(&used.path)));
+            }
+        }
+        warnings
     }
 
     /// Adapts the request, which has the selected services with their images and variables. It adds the deployed services

@@ -81,7 +81,7 @@ impl Preparation<'_> {
         let input = Input { stack, intent, swarm, disk: &disk };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
-        if swarm.is_current() && plan.new_copied_paths().next().is_some() {
+        if swarm.is_current() && plan.new_paths().next().is_some() {
             let others = facts::other_copies(client, &stack.name, swarm).await;
             plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
         }
@@ -91,7 +91,9 @@ impl Preparation<'_> {
         plan.describe(quiet).iter().for_each(|line| note(line));
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
-        sender.send_edits(edits, quiet).await?;
+        // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
+        let sends_in_passing = intent.one_off.is_some() || !intent.started.is_empty();
+        sender.send_edits(edits, quiet && !sends_in_passing).await?;
         plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
         Ok(())
     }

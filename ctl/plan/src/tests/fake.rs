@@ -8,7 +8,7 @@ use shoal_collections::SortedMap;
 use shoal_compose::{Base, Dialect, Stack, StackContext};
 use shoal_syntax::label::HOME_PATHS_ON;
 
-use crate::edits::{Comparison, LocalFiles, RemoteFiles};
+use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles};
 use crate::spec::{binds, container, has_home, mounts};
 use crate::*;
 
@@ -144,7 +144,9 @@ impl World {
     fn update_copy(&mut self, stack: &Stack, update: &CopyUpdate) {
         let earlier = update.volume.record(&self.swarm).cloned().unwrap_or_default();
         let directory = Directory::of(stack);
-        let comparison = Comparison { directory: &directory, update, record: &earlier, local: &LocalFiles::new() };
+        let present = update.paths.keys().filter(|path| self.disk.find(path) != Found::Nothing);
+        let local: LocalFiles = present.map(|path| (update.volume.key(path), LocalFile::default())).collect();
+        let comparison = Comparison { directory: &directory, update, record: &earlier, local: &local };
         let record = Some(comparison.send(&RemoteFiles::new()).unwrap().record);
         let volume = update.volume.name.clone();
         self.swarm.copies.retain(|copy| copy.volume != volume);

@@ -219,6 +219,54 @@ fn a_path_that_another_stack_has_written_is_not_copied_silently() {
 }
 
 #[test]
+fn another_stacks_copy_also_counts_on_a_node_and_after_a_second_checkout() {
+    let mut shop = World::elsewhere();
+    shop.up(DB);
+    shop.directory = "/q/shop";
+    shop.up(DB);
+    let others = [OtherCopy { stack: "shop".to_owned(), record: shop.swarm.copies[0].record.clone().unwrap() }];
+    for world in [World::elsewhere(), World::on_node()] {
+        let mut world = World { name: "other", ..world };
+        world.plan(&world.read(DB), &others).unwrap_err();
+    }
+}
+
+#[test]
+fn a_renamed_directory_does_not_start_without_its_data() {
+    let renamed = "db: {volumes: [./dbdata:/d]}";
+    let mut world = World::elsewhere();
+    world.up(DB);
+    world.disk.entries.remove(Path::new("/p/shop/data"));
+    world.put("/p/shop/dbdata", Found::Directory);
+    let refusal = "the swarm has data for ./data, which is no longer here, and ./dbdata would start without that data";
+    assert_eq!(world.up(renamed), refusal);
+    world.disk.symlinks.extend([("/p/shop/data".into(), "/p/shop/dbdata".into())]);
+    assert_eq!(world.up(DB), refusal);
+    world.intent.uses_checkout = true;
+    assert_eq!(world.up(renamed), format!("{COPY}/dbdata"));
+}
+
+#[test]
+fn files_cover_a_copy_only_if_they_mount_all_of_its_written_paths() {
+    let mut world = World::elsewhere();
+    world.up(DB);
+    let CopyOnNode { volume, record, .. } = &world.swarm.copies[0];
+    let directory = Directory::of(&world.read(DB));
+    let named = |path: &str| NamedPaths { directory: directory.clone(), paths: vec![path.into()] };
+    assert!(named("/p/shop/data").cover(volume, record.as_ref()));
+    assert!(!named("/p/shop/scratch").cover(volume, record.as_ref()));
+    assert!(!named("/p/shop/data").cover(volume, None));
+}
+
+#[test]
+fn the_output_of_a_one_off_task_is_reported() {
+    let mut world = World::elsewhere();
+    world.intent.one_off = Some("shop_db".to_owned());
+    world.up(DB);
+    assert!(world.says("what the command writes to ./data stays in the swarm"));
+}
+
+#[test]
 fn a_reader_of_the_socket_runs_with_the_whole_project() {
     let services = "proxy: {volumes: [/var/run/docker.sock:/s]}\nweb: {}\nagent: {deploy: {mode: global}}";
     let mut world = World::elsewhere();

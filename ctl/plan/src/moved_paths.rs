@@ -1,0 +1,52 @@
+//! Notices when a path that the stack has a copy of seems to have got another name.
+//!
+//! In Compose, a directory takes its data along when it is renamed, or replaced by a symlink. Here, the data is in the
+//! copy under the old name, and a service on the new name would start without it.
+
+use std::path::{Path, PathBuf};
+
+use crate::copies::CopyVolume;
+use crate::directory::{Directory, overlap};
+use crate::facts::{Found, Input};
+use crate::refusal::Refusal;
+use crate::uses::Uses;
+
+/// Checks one path that the stack has no data for yet. `volumes` may be the stack's copies.
+pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], new: &Path) -> Option<Refusal> {
+    // The result of a rename exists.
+    if input.intent.uses_checkout || input.disk.find(new) == Found::Nothing {
+        return None;
+    }
+    let old = volumes.iter().find_map(|volume| vanished_path(input, uses, volume))?;
+    let directory = Directory::of(input.stack);
+    let old = directory.relative(&old);
+    let new = directory.relative(new);
+    Some(Refusal::new(
+        format!(
+            "the swarm has data for {}, which is no longer here, and {} would start without that data",
+            old.display(),
+            new.display()
+        ),
+        format!(
+            "if you have renamed or moved it, undo that, run `shoal compose down` and `shoal compose fetch {}`, and rename \
+             it again; then, or if the two are unrelated, add --use-checkout",
+            old.display()
+        ),
+    ))
+}
+
+/// Finds a written path that a checkout has had, and that this one neither mounts nor has.
+fn vanished_path(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> Option<PathBuf> {
+    let record = volume.record(input.swarm)?;
+    for (inner, mounted) in &record.paths {
+        let path = volume.local_path(inner);
+        let sent = record.files.get(inner).and_then(|file| file.sent.as_ref());
+        let was_in_checkout = sent.is_some_and(|sent| !sent.checkout.is_empty());
+        let is_gone = input.disk.find(&path) == Found::Nothing || input.disk.resolve(&path) != path;
+        let is_mounted = uses.all.iter().any(|it| overlap(&it.path, &path));
+        if mounted.is_written && was_in_checkout && is_gone && !is_mounted {
+            return Some(path);
+        }
+    }
+    None
+}
