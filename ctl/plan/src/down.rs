@@ -85,6 +85,8 @@ pub enum KeepReason {
     NotInFiles,
     InUse,
     ProjectPath,
+    /// See [`crate::NamedPaths::cover`].
+    OtherPaths,
     EarlierAnonymous,
 }
 
@@ -163,6 +165,12 @@ impl Down {
             None if volume.unlisted => Fate::Forget,
             None => Fate::Delete,
         }
+    }
+
+    /// Returns whether the volume exists, and holds paths of this project.
+    #[must_use]
+    pub fn is_own_copy(&self, volume: &NodeVolume) -> bool {
+        !volume.unlisted && kind_by_labels(&volume.labels) == Kind::ProjectPath && self.owns(volume, Kind::ProjectPath)
     }
 
     fn kind(&self, volume: &NodeVolume, removed: &[Service]) -> Kind {

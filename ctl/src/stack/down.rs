@@ -9,9 +9,11 @@ mod volumes;
 use clap::Args;
 use shoal_api::types::Service;
 use shoal_compose::service_name;
-use shoal_plan::Names;
 use shoal_plan::down::{Deletes, Down, Target, has_anonymous_volumes, is_left_over};
+use shoal_plan::{Disk, NamedPaths, Names, normalize};
 
+use super::disk::LocalDisk;
+use super::edits;
 use super::members::{StackObjects, stack_services};
 use super::outline::{Outline, SELECTING_KEYS};
 use super::project::ProjectFlags;
@@ -25,6 +27,7 @@ use crate::output::console::{note, print_line};
 use crate::output::screen::Screen;
 use crate::transport::Client;
 use images::Images;
+use volumes::Deletion;
 
 #[derive(Args, Debug)]
 pub(crate) struct DownArgs {
@@ -44,7 +47,7 @@ struct DownFlags {
     #[arg(short, long, alias = "volume")]
     volumes: bool,
     /// Also delete the swarm's copy of the project's paths, with what services have written there, unless a remaining
-    /// service mounts it
+    /// service or another file mounts a part of it
     #[arg(long)]
     project_files: bool,
     /// Kill the tasks that still run after this many seconds
@@ -78,17 +81,30 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     let stack = project.name()?;
     let deletes = flags.deletes();
     let outline = if deletes == Deletes::default() { None } else { project.outline(&["volumes"], &[])? };
+    let paths = flags.named_paths(&project)?;
     let services = stack_services(client, &stack).await?;
     check_timeout(flags.timeout, &services)?;
     remove(RemoveArgs { detach: false, timeout: flags.timeout, stacks: vec![stack.clone()] }, client).await?;
     let files = outline.map(|outline| outline.files(&Names::new()));
-    volumes::delete(client, &Down { stack, target: Target::Stack, files, deletes }, &services).await?;
+    let down = Down { stack, target: Target::Stack, files, deletes };
+    volumes::delete(client, Deletion { down: &down, removed: &services, paths: paths.as_ref() }).await?;
     Ok(EXIT_SUCCESS)
 }
 
 impl DownFlags {
     fn deletes(&self) -> Deletes {
         Deletes { volumes: self.volumes, project_files: self.project_files, earlier_volumes: false }
+    }
+
+    /// Returns the paths to which `--project-files` is limited.
+    fn named_paths(&self, project: &ProjectFlags) -> Result<Option<NamedPaths>, Error> {
+        if !self.project_files {
+            return Ok(None);
+        }
+        let Some(stack) = edits::outline(project)? else { return Ok(None) };
+        let disk = LocalDisk::of(&stack);
+        let paths = stack.binds.iter().map(|bind| disk.resolve(&normalize(&bind.source))).collect();
+        Ok(Some(NamedPaths { directory: disk.directory, paths }))
     }
 }
 
@@ -111,7 +127,8 @@ impl ComposeDownArgs {
             target: Target::Project { named: named.clone(), removes_orphans },
             deletes: Deletes { earlier_volumes: self.earlier_volumes, ..self.flags.deletes() },
         };
-        let removal = Removal::plan(client, down).await?;
+        let paths = self.flags.named_paths(project)?;
+        let removal = Removal { paths, ..Removal::plan(client, down).await? };
         let images = self.rmi.map(|which| which.of(outline.as_ref(), &named, &removal)).unwrap_or_default();
         if self.dry_run {
             removal.print(client).await?;
@@ -143,6 +160,7 @@ pub(super) struct Removal {
     members: StackObjects,
     removed: Vec<Service>,
     remaining: Vec<Service>,
+    paths: Option<NamedPaths>,
 }
 
 impl Removal {
@@ -152,7 +170,11 @@ impl Removal {
         let removed = down.services(&members.services, &members.services.iter().map(needs).collect());
         let mut remaining = members.services.clone();
         remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
-        Ok(Self { down, members, removed, remaining })
+        Ok(Self { down, members, removed, remaining, paths: None })
+    }
+
+    fn deletion(&self) -> Deletion<'_> {
+        Deletion { down: &self.down, removed: &self.removed, paths: self.paths.as_ref() }
     }
 
     pub(super) async fn print(&self, client: &Client) -> Result<(), Error> {
@@ -162,7 +184,7 @@ impl Removal {
         for member in other_members(&self.members).filter(|it| self.takes_along(it.id, it.name)) {
             print_line(&format!("Would remove {} {}", member.kind, member.name))?;
         }
-        volumes::print(client, &self.down, &self.removed).await
+        volumes::print(client, self.deletion()).await
     }
 
     pub(super) async fn apply(&self, client: &Client, timeout: Option<u32>) -> Result<(), Error> {
@@ -191,7 +213,7 @@ impl Removal {
                  `shoal compose down --volumes --earlier-volumes` deletes them with the named volumes.",
             );
         }
-        volumes::delete(client, &self.down, &self.removed).await
+        volumes::delete(client, self.deletion()).await
     }
 
     fn takes_along(&self, id: &str, name: &str) -> bool {

@@ -272,7 +272,12 @@ fn down_deletes_only_the_projects_own_volumes_and_only_on_request() {
     );
     assert!(removed.stdout.contains("Removing volume shop_data on host2\n"), "{}", removed.stdout);
     assert!(removed.stderr.contains("Keeping volume shop_moved on host1"), "{}", removed.stderr);
-    assert_eq!(run("down --project-files", listed).deleted_volumes(), ["shop_uploads-0123456789?node=a"]);
+    let unmounted = run("down --project-files", listed);
+    assert!(unmounted.deleted_volumes().is_empty() && unmounted.stderr.contains("that these files do not mount"));
+    assert_eq!(
+        run("compose -p shop down --project-files", listed).deleted_volumes()[0],
+        "shop_uploads-0123456789?node=a"
+    );
     let refused = run("compose down -v", |it| it.is("GET", "/shoal/volumes").then(|| volumes("node host2 is down")));
     assert!(refused.code == 1 && refused.stderr.contains("node host2 is down"), "{}", refused.stderr);
     assert_eq!(refused.deleted_volumes(), [""; 0]);

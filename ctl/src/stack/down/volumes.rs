@@ -3,6 +3,7 @@
 use shoal_api::types::{NodeVolume, NodeVolumes, Service, SwarmVolumes, VolumeRecord};
 use shoal_collections::SortedSet;
 use shoal_plan::down::{Deletes, Down, Fate, KeepReason};
+use shoal_plan::{NamedPaths, SwarmFacts};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Operation};
@@ -10,17 +11,29 @@ use crate::follow::Follow;
 use crate::limits::{POLL_INTERVAL, VOLUME_RELEASE_WAIT};
 use crate::output::console::{note, print_line};
 use crate::output::screen::Screen;
+use crate::stack::copy::RemoteCopy;
 use crate::transport::Client;
 
 /// The volumes of all nodes, and the services that remain in any stack.
 struct Facts {
     list: SwarmVolumes,
     remaining: Vec<Service>,
+    /// The copies of project paths that also have data of paths that the files do not mount.
+    shared_copies: SortedSet<String>,
+}
+
+/// A command whose services are, or would be, `removed`.
+#[derive(Clone, Copy)]
+pub(super) struct Deletion<'a> {
+    pub(super) down: &'a Down,
+    pub(super) removed: &'a [Service],
+    /// `None` without files, or if no project path is to be deleted.
+    pub(super) paths: Option<&'a NamedPaths>,
 }
 
 impl Facts {
     /// Fails unless every node has answered, because the next `up` would start on a copy that was left.
-    async fn fetch(client: &Client, removed: &[Service]) -> Result<Self, Error> {
+    async fn fetch(client: &Client, Deletion { down, removed, paths }: Deletion<'_>) -> Result<Self, Error> {
         let call = client.get("/shoal/volumes", "list the swarm's volumes").query("records", "1");
         let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
         if let Some(node) = list.nodes.iter().find(|node| !node.error.is_empty()) {
@@ -34,23 +47,43 @@ impl Facts {
         }
         let mut remaining: Vec<Service> = client.get("/services", "list the services").fetch().await?;
         remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
-        Ok(Self { list, remaining })
+        let mut shared_copies = SortedSet::new();
+        for node in &list.nodes {
+            for volume in node.volumes.iter().filter(|volume| down.is_own_copy(volume)) {
+                let Some(paths) = paths else { continue };
+                let copy = RemoteCopy { client, stack: &down.stack, volume: &volume.name, node: &node.node_id };
+                let record = copy.describe(&SwarmFacts::default()).await.and_then(|copy| copy.record);
+                if !paths.cover(&volume.name, record.as_ref()) {
+                    shared_copies.insert(volume.name.clone());
+                }
+            }
+        }
+        Ok(Self { list, remaining, shared_copies })
+    }
+
+    fn fate(&self, deletion: Deletion<'_>, volume: &NodeVolume) -> Fate {
+        match deletion.down.fate(volume, deletion.removed, &self.remaining) {
+            Fate::Delete if self.shared_copies.contains(&volume.name) => Fate::Keep(KeepReason::OtherPaths),
+            fate => fate,
+        }
     }
 }
 
 /// Prints what [`delete`] would do once the services are removed.
-pub(super) async fn print(client: &Client, down: &Down, removed: &[Service]) -> Result<(), Error> {
+pub(super) async fn print(client: &Client, deletion: Deletion<'_>) -> Result<(), Error> {
+    let Deletion { down, removed, .. } = deletion;
     if down.deletes == Deletes::default() {
         return Ok(());
     }
-    let Facts { mut list, remaining } = Facts::fetch(client, removed).await?;
-    for record in list.nodes.iter_mut().flat_map(|node| &mut node.volumes).flat_map(|volume| &mut volume.records) {
+    let mut facts = Facts::fetch(client, deletion).await?;
+    for record in facts.list.nodes.iter_mut().flat_map(|node| &mut node.volumes).flat_map(|volume| &mut volume.records)
+    {
         record.in_use &= removed.iter().all(|service| service.spec.name != record.service);
     }
-    for node in &list.nodes {
+    for node in &facts.list.nodes {
         for volume in &node.volumes {
             let copy = describe(node, volume);
-            match down.fate(volume, removed, &remaining) {
+            match facts.fate(deletion, volume) {
                 Fate::Unrelated => {}
                 Fate::Keep(reason) => print_line(&format!("Would keep {copy}, {}", explain(reason)))?,
                 Fate::Forget => print_line(&format!("Would forget {copy}, whose data is gone"))?,
@@ -61,19 +94,20 @@ pub(super) async fn print(client: &Client, down: &Down, removed: &[Service]) -> 
     Ok(())
 }
 
-pub(super) async fn delete(client: &Client, down: &Down, removed: &[Service]) -> Result<(), Error> {
+pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<(), Error> {
+    let down = deletion.down;
     if down.deletes == Deletes::default() {
         return Ok(());
     }
     let mut follow = Follow::new(Operation::Project, Screen::new(false))?;
-    let Facts { list, remaining } = follow.fetch(|| Facts::fetch(client, removed)).await?;
+    let facts = follow.fetch(|| Facts::fetch(client, deletion)).await?;
     let deadline = Instant::now() + VOLUME_RELEASE_WAIT;
     let mut failures = Vec::new();
     let mut deleted = SortedSet::new();
-    for node in &list.nodes {
+    for node in &facts.list.nodes {
         for volume in &node.volumes {
             let copy = describe(node, volume);
-            match down.fate(volume, removed, &remaining) {
+            match facts.fate(deletion, volume) {
                 Fate::Unrelated => {}
                 Fate::Keep(reason) => note(&format!("Keeping {copy}, {}", explain(reason))),
                 Fate::Forget => {
@@ -95,7 +129,7 @@ pub(super) async fn delete(client: &Client, down: &Down, removed: &[Service]) ->
     }
     Error::all(failures)?;
     // The records go with each node's next report. Until then, `up` would not fill a project path again.
-    while !deleted.is_empty() && list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
+    while !deleted.is_empty() && facts.list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
         let records: Vec<VolumeRecord> = client.get("/shoal/volume-records", "list the volume records").fetch().await?;
         if records.iter().all(|record| !deleted.contains(record.name.as_str())) {
             break;
@@ -115,6 +149,10 @@ fn explain(reason: KeepReason) -> &'static str {
         KeepReason::NotInFiles => "which belongs to no service that the files select",
         KeepReason::InUse => "which a remaining service uses",
         KeepReason::ProjectPath => "which holds paths of the project; `down --project-files` deletes it",
+        KeepReason::OtherPaths => {
+            "which has data of paths that these files do not mount; `shoal compose -p PROJECT down --project-files` removes \
+             the whole project with it"
+        }
         KeepReason::EarlierAnonymous => {
             "an anonymous volume of an earlier container; `shoal compose down --volumes --earlier-volumes` deletes it"
         }
