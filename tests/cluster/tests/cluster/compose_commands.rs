@@ -51,6 +51,37 @@ fn only_down_with_volumes_deletes_the_data() {
     assert_eq!(project.shoal("compose exec db ls /data").ok(), "");
 }
 
+const UNHEALTHY_FILE: &str = "
+services:
+  db:
+    image: IMAGE
+    init: true
+    command: [sleep, 1d]
+    healthcheck: {test: [CMD, test, -e, /ready], interval: 200ms, retries: 1}
+    deploy: {placement: {constraints: [node.role==worker]}}
+  app:
+    image: IMAGE
+    init: true
+    command: [sleep, 1d]
+    depends_on: {db: {condition: service_healthy}}
+";
+
+#[test]
+fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    for command in ["compose up -d", "compose restart app"] {
+        let failed = project.shoal(command);
+        assert!(failed.code == 1 && failed.err.contains("unhealthy"), "{command}: {}", failed.err);
+    }
+    project.shoal("compose exec db touch /ready").ok();
+    project.shell("until shoal compose ps db | grep -q '(healthy)'; do sleep 0.1; done").ok();
+    project.shoal("compose start").ok();
+    assert_eq!(project.shoal("compose exec app echo running").ok(), "running");
+}
+
 const TEST_FILE: &str = "
 services:
   slow:
