@@ -26,6 +26,9 @@ use crate::limits::PROJECT_FILE_HEAD_BYTES;
 use crate::output::console::note;
 use crate::transport::Client;
 
+/// The start of the name of the directory into which `compose fetch` downloads. An interruption leaves it behind.
+pub(super) const STAGING_PREFIX: &str = ".shoal-fetch-";
+
 const BLOCK_BYTES: u64 = 512;
 
 /// The files at and below a path. A missing path is an empty directory.
@@ -85,7 +88,8 @@ impl Tree {
                 let mut children = Vec::new();
                 for entry in fs::read_dir(&path).map_err(failed)?.take(ENTRIES_MAX + left_out.len()) {
                     let entry = entry.map_err(failed)?;
-                    if !left_out.contains(&entry.path()) {
+                    let is_staging = entry.file_name().to_string_lossy().starts_with(STAGING_PREFIX);
+                    if !is_staging && !left_out.contains(&entry.path()) {
                         children.push((entry.path(), entry.metadata().map_err(failed)?));
                     }
                 }

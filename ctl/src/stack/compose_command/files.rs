@@ -20,7 +20,7 @@ use crate::stack::copy::RemoteCopy;
 use crate::stack::disk::{LocalDisk, describe_tree};
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
-use crate::stack::tree::Tree;
+use crate::stack::tree::{STAGING_PREFIX, Tree};
 use crate::stack::{edits, facts};
 use crate::transport::Client;
 
@@ -221,7 +221,7 @@ struct Download {
 impl Download {
     fn new(root: &Path) -> Result<Self, Error> {
         let parent = if root.is_dir() { root } else { root.parent().unwrap_or(root) };
-        let staging = parent.join(format!(".shoal-fetch-{:016x}", RandomState::new().hash_one(0)));
+        let staging = parent.join(format!("{STAGING_PREFIX}{:016x}", RandomState::new().hash_one(0)));
         fs::create_dir_all(&staging).map_err(Error::file("create", &staging))?;
         Ok(Self { root: root.to_owned(), staging })
     }
