@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use shoal_api::types::{Mount, MountType, ReleaseRequest, ReleaseService, ServiceSpec};
+use shoal_api::types::{FileEdit, Mount, MountType, ReleaseRequest, ReleaseService, ServiceSpec};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::{STACK_LABEL, StackService};
 use shoal_syntax::label::STOPPED;
@@ -13,6 +13,7 @@ use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::{self, BoundPaths, SocketGroup};
 use crate::host_paths::{self, Location};
+use crate::intent::Meaning;
 use crate::life_cycle::{self, ContainerIdentity};
 use crate::mounts::Mounter;
 use crate::notes::{self, WARNING};
@@ -228,6 +229,24 @@ impl<'a> Plan<'a> {
             request.services.push(ReleaseService { spec, ..ReleaseService::default() });
         }
         notes
+    }
+
+    /// Under `shoal up`, an edit of a mounted file replaces the tasks, wherever the file lives. Compose leaves them running.
+    /// Call it after [`Self::adapt`].
+    pub fn restart_for_edits(&self, request: &mut ReleaseRequest, volume: &CopyVolume, edits: &[FileEdit]) {
+        if self.input.intent.meaning == Meaning::Compose {
+            return;
+        }
+        let edited_files: Vec<PathBuf> =
+            edits.iter().filter(|edit| edit.in_place).map(|edit| volume.local_path(&edit.path)).collect();
+        for ReleaseService { spec, .. } in &request.services {
+            let mut own = mounts(spec).filter(|mount| mount.source == volume.name);
+            let mounts_edited_file = own.any(|mount| edited_files.contains(&volume.mounted_path(mount)));
+            let is_deployed = self.input.swarm.deployed(&spec.name).is_some();
+            if mounts_edited_file && is_deployed && !request.options.recreate.contains(&spec.name) {
+                request.options.recreate.push(spec.name.clone());
+            }
+        }
     }
 
     /// Completes a service as the files define it.

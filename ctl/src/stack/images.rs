@@ -161,6 +161,30 @@ impl ImageFlags {
         Ok(image_volumes)
     }
 
+    /// Fails if a container would be stopped for an image that its registry denies having. Compose pulls first.
+    pub(super) async fn check_replacements(
+        &self,
+        client: &Client,
+        request: &ReleaseRequest,
+        known: &StackObjects,
+    ) -> Result<(), Error> {
+        for spec in request.services.iter().map(|service| &service.spec) {
+            let name = image(spec);
+            let is_replacement = known.service(&spec.name).is_some_and(|deployed| image(&deployed.spec) != name);
+            if !is_replacement || name.contains('@') || self.resolve_image == Resolve::Never {
+                continue;
+            }
+            let call = client.get(format!("/distribution/{name}/json"), "find the image").query("service", "1");
+            if let Err(Error::Api { status: 404, message, .. }) = call.done().await {
+                return Err(Error::usage(
+                    format!("image {name} of service {} was not found: {message}", spec.name),
+                    "correct its name, or add --resolve-image never if only the nodes have it",
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the `VOLUME` paths from the manager's copy of an image that was not looked up, if the user can.
     async fn local_volumes(&self, client: &Client, spec: &ServiceSpec, is_new: bool) -> Option<Vec<String>> {
         let name = image(spec);

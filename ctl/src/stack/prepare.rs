@@ -3,7 +3,7 @@
 use shoal_api::types::ReleaseRequest;
 use shoal_compose::{Dialect, Stack};
 use shoal_plan::{
-    Deployment, HOMES_VERSION, Input, Intent, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
+    Deployment, HOMES_VERSION, Input, Intent, Meaning, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
     let_complete,
 };
 
@@ -86,16 +86,21 @@ impl Preparation<'_> {
             plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
         }
         let volumes = self.pin_images(part, prepared, true).await?;
+        if intent.meaning == Meaning::Compose && intent.one_off.is_none() && !is_dry_run {
+            self.images.check_replacements(client, &prepared.request, &prepared.known).await?;
+        }
         let sender = Sender { client, swarm, disk: &disk, is_dry_run };
         let edits = sender.compare(&plan.transfers.copies).await?;
         plan.describe(quiet).iter().for_each(|line| note(line));
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
+        plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
+        for pending in &edits {
+            plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
+        }
         // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
         let sends_in_passing = intent.one_off.is_some() || !intent.started.is_empty();
-        sender.send_edits(edits, quiet && !sends_in_passing).await?;
-        plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
-        Ok(())
+        sender.send_edits(edits, quiet && !sends_in_passing).await
     }
 
     /// `stack deploy` and an old swarm get the mounts as they are written.

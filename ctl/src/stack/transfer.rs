@@ -29,9 +29,9 @@ pub(super) struct Sender<'a> {
 
 /// The edits for one node's copy, which have yet to be sent.
 pub(super) struct PendingEdits<'a> {
-    update: &'a CopyUpdate,
+    pub(super) update: &'a CopyUpdate,
     copy: &'a CopyOnNode,
-    outcome: Outcome,
+    pub(super) outcome: Outcome,
     /// Lists the edited files for a message.
     summary: String,
 }

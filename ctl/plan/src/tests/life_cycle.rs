@@ -196,3 +196,21 @@ fn a_run_does_not_reach_other_data_through_a_dependency() {
     assert_eq!(run(&mut world, &test), "shop_app-run-0 false");
     assert_eq!(mounts(world.spec("db")).next().unwrap().source, "shop_scratch");
 }
+
+#[test]
+fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
+    let services = "app: {volumes: [./app.conf:/a]}\ndb: {volumes: [./data:/d]}";
+    for (meaning, expected) in [(Meaning::Swarm, &["shop_app"][..]), (Meaning::Compose, &[])] {
+        let mut world = World::elsewhere();
+        world.intent.meaning = meaning;
+        world.up(services);
+        let stack = world.read(services);
+        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        let deployment = Deployment::new(input);
+        let plan = Plan::new(input, &deployment).unwrap();
+        let edit =
+            shoal_api::types::FileEdit { path: "files/app.conf".to_owned(), in_place: true, ..Default::default() };
+        plan.restart_for_edits(&mut world.request, &plan.transfers.copies[0].volume, &[edit]);
+        assert_eq!(world.request.options.recreate, expected);
+    }
+}

@@ -71,7 +71,8 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
     let swarm = Swarm::new(Client::Shoal, 1, 1);
     let registry = swarm.start_registry();
     let project = Project::new(&swarm);
-    project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    let image = registry.push_shell("shell", "1");
+    project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &image));
     for command in ["compose up -d", "compose restart app"] {
         let failed = project.shoal(command);
         assert!(failed.code == 1 && failed.err.contains("unhealthy"), "{command}: {}", failed.err);
@@ -80,6 +81,11 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
     project.shell("until shoal compose ps db | grep -q '(healthy)'; do sleep 0.1; done").ok();
     project.shoal("compose start").ok();
     assert_eq!(project.shoal("compose exec app echo running").ok(), "running");
+
+    let before = project.tasks();
+    project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &format!("{image}-mistyped")));
+    assert_has(&project.shoal("compose up -d").err, &["-mistyped of service", "was not found"]);
+    assert_eq!(project.tasks(), before);
 }
 
 const TEST_FILE: &str = "
