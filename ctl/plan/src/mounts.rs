@@ -16,7 +16,7 @@ use crate::held_binds::HeldBinds;
 use crate::homes::can_run_on_client_node;
 use crate::host_paths::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::paths::{Decisions, Storage, has_state};
-use crate::sent_paths::{SentPath, SentPaths, key_of};
+use crate::sent_label::{SentPath, SentPaths};
 use crate::spec::{binds, container_mut, has_home, is_bind, is_spread, source_path, targets};
 use crate::transfers::{Images, InlineFile, TOP, Transfers};
 use crate::uses::Uses;
@@ -76,7 +76,7 @@ impl Mounter<'_> {
 
     fn sent_path(&self, path: &Path) -> SentPath {
         let relative = Directory::of(self.input.stack).relative(path);
-        SentPath { key: key_of(self.input, &relative), fingerprint: self.input.disk.fingerprint(path), path: relative }
+        SentPath::new(self.input, &relative, self.input.disk.fingerprint(path))
     }
 
     fn image_mount(&self, path: &Path, target: String) -> Mount {

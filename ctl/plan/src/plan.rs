@@ -24,7 +24,7 @@ use crate::sent_paths::{self, Deployment, Refreshed};
 use crate::spec::{mounts, volume_label};
 use crate::transfers::{Images, Transfers, is_needed};
 use crate::uses::Uses;
-use crate::{anonymous, moved_paths, one_off};
+use crate::{anonymous, moved_paths, one_off, secret_files, sent_label};
 
 /// What the nodes must be asked before a plan is made.
 #[derive(Debug, Default)]
@@ -259,7 +259,9 @@ impl<'a> Plan<'a> {
         }
         let mounted = mounter.rewrite(spec, &|_| true);
         if ContainerIdentity::of(spec).is_some() {
-            sent_paths::set_labels(spec, input, &mounted.immutable);
+            let mut sent = secret_files::declared(input, &written.spec);
+            sent.extend(mounted.immutable);
+            sent_label::set_labels(spec, input, &sent);
         }
         self.socket_group.set_labels(spec);
         let bound =
@@ -288,7 +290,9 @@ impl<'a> Plan<'a> {
         let mut spec = service.spec.clone();
         let mounted = mounter.rewrite(&mut spec, &|mount| service.sent.contains_key(&mount.target));
         if ContainerIdentity::of(&spec).is_some() {
-            sent_paths::set_labels(&mut spec, self.input, &mounted.immutable);
+            let mut sent = secret_files::after_edits(self.input, &service.spec);
+            sent.extend(mounted.immutable.clone());
+            sent_label::set_labels(&mut spec, self.input, &sent);
         }
         // A path that another service has begun to write to now ties this one to a node.
         if mounted.immutable.len() < service.sent.len() {

@@ -5,31 +5,17 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
 use shoal_api::types::{BindOptions, FileTarget, Mount, MountType, Service, ServiceSpec};
-use shoal_collections::{IndirectSort, SortedMap};
-use shoal_syntax::label::{CHECKOUT, SENT_PATHS};
+use shoal_collections::{IndirectSort, SortedSet};
 use shoal_syntax::project_files;
 
-use crate::directory::{Directory, normalize, short_digest};
+use crate::directory::{Directory, normalize};
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::Meaning;
 use crate::life_cycle::{has_exited, keeps_definition};
+use crate::secret_files::{self, EditedSecret};
+use crate::sent_label::{SentPath, SentPaths, is_from_this_checkout, read_label};
 use crate::spec::{self, container, container_mut};
-
-/// A value of the label `shoal.sent-paths`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SentPath {
-    /// As a file would write it, such as `./conf`.
-    pub(crate) path: PathBuf,
-    /// Proves that this checkout has sent the path.
-    pub(crate) key: String,
-    /// See [`crate::Disk::fingerprint`]. It is empty if the service has no label.
-    pub(crate) fingerprint: String,
-}
-
-/// By the mount's target.
-pub(crate) type SentPaths = SortedMap<String, SentPath>;
 
 /// A deployed service that keeps its definition, with bind mounts in place of its immutable copies.
 #[derive(Debug)]
@@ -68,6 +54,12 @@ impl Deployment {
         Self { refreshed: refreshed_services(input) }
     }
 
+    /// Returns the secrets and configs that the release must contain, besides those of the services that it defines.
+    #[must_use]
+    pub fn edited_secrets(&self, input: Input<'_>) -> SortedSet<EditedSecret> {
+        self.refreshed.iter().flat_map(|service| secret_files::edited(input, &service.spec)).collect()
+    }
+
     /// Compares the deployed services' immutable copies with the checkout, without reading any file.
     #[must_use]
     pub fn unsent(input: Input<'_>) -> Vec<Unsent> {
@@ -77,6 +69,10 @@ impl Deployment {
             if !is_from_this_checkout(input, spec) {
                 unsent.push(Unsent::OtherCheckout { service: service() });
                 continue;
+            }
+            for secret in secret_files::edited(input, spec) {
+                let path = Directory::of(input.stack).relative(&secret.file);
+                unsent.push(Unsent::Edited { service: service(), path });
             }
             for sent in sent_paths(input, spec).into_values() {
                 if sent.fingerprint.is_empty() {
@@ -106,7 +102,7 @@ pub fn differs_from_deployed(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
 }
 
 fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
-    input.disk.fingerprint(&normalize(&input.stack.directory.join(&sent.path))) != sent.fingerprint
+    input.disk.fingerprint(&sent.local_path(input)) != sent.fingerprint
 }
 
 /// Returns the services that get this checkout's edits, although the command does not release their definitions.
@@ -121,7 +117,7 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
         let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !stays_exited;
         if sees_edits && is_from_this_checkout(input, &service.spec) {
             let sent = sent_paths(input, &service.spec);
-            if !sent.is_empty() {
+            if !sent.is_empty() || !secret_files::edited(input, &service.spec).is_empty() {
                 refreshed.push(restore_binds(input, service, sent));
             }
         }
@@ -129,21 +125,11 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
     refreshed
 }
 
-/// Returns what stands for this checkout in labels and records.
-pub(crate) fn checkout(input: Input<'_>) -> String {
-    short_digest(&input.disk.identity(&normalize(&input.stack.directory)).unwrap_or_default())
-}
-
-/// In Compose, a container keeps the paths of the directory from which it was created.
-pub(crate) fn is_from_this_checkout(input: Input<'_>, spec: &ServiceSpec) -> bool {
-    spec.labels.get(CHECKOUT).is_none_or(|origin| *origin == checkout(input))
-}
-
 /// Returns the paths of a deployed service's immutable copies. Without the label, the files tell.
 pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths {
     let directory = Directory::of(input.stack);
-    let mut sent: SentPaths = match deployed.labels.get(SENT_PATHS) {
-        Some(label) => serde_json::from_str(label).unwrap_or_default(),
+    let mut sent: SentPaths = match read_label(deployed) {
+        Some(sent) => sent,
         None => {
             let binds = input.stack.binds.iter().filter(|bind| bind.service == deployed.name);
             let path = |source| SentPath { path: directory.relative(&normalize(source)), ..SentPath::default() };
@@ -157,24 +143,9 @@ pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths 
 /// Whoever may update a service can write its labels, and must not choose which of this user's files are sent. A path
 /// therefore counts only if the files mount it, or if the service has the key that only this checkout can derive for it.
 fn may_send(input: Input<'_>, sent: &SentPath) -> bool {
-    let path = normalize(&input.stack.directory.join(&sent.path));
+    let path = sent.local_path(input);
     let is_declared = input.stack.binds.iter().any(|bind| normalize(&bind.source) == path);
-    is_declared || sent.key == key_of(input, &sent.path)
-}
-
-/// The checkout's identity is not stored anywhere, only digests of it.
-pub(crate) fn key_of(input: Input<'_>, relative: &Path) -> String {
-    let identity = input.disk.identity(&normalize(&input.stack.directory)).unwrap_or_default();
-    short_digest(&format!("{identity}\0{}", relative.display()))
-}
-
-pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, sent: &SentPaths) {
-    spec.labels.remove(SENT_PATHS);
-    spec.labels.remove(CHECKOUT);
-    if !sent.is_empty() {
-        spec.labels.insert(SENT_PATHS.to_owned(), serde_json::to_string(sent).unwrap_or_default());
-        spec.labels.insert(CHECKOUT.to_owned(), checkout(input));
-    }
+    is_declared || sent.is_from_this_checkout(input)
 }
 
 fn has_immutable_copy(spec: &ServiceSpec, target: &str) -> bool {

@@ -13,7 +13,7 @@ use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,
 };
 use crate::paths::{BindReason, Decisions, Storage, has_state};
-use crate::sent_paths::checkout;
+use crate::sent_label::checkout;
 use crate::sent_record::MountedPath;
 use crate::spec::{is_spread, mounts, refuses_home};
 use crate::uses::Uses;

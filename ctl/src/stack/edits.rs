@@ -1,5 +1,6 @@
 //! Sends a checkout's edits to the deployed services, or warns of them, for the commands that release no definition.
 
+use serde_json::Value;
 use shoal_api::types::{ReleaseOptions, Revision};
 use shoal_compose::{Dialect, Stack, declared_binds};
 use shoal_plan::edits::Comparison;
@@ -25,10 +26,25 @@ use crate::transport::Client;
 /// Returns the project with its bind mounts but without its services, or `None` if there are no files.
 pub(super) fn outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
     let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else { return Ok(None) };
+    with_binds(project, &document).map(Some)
+}
+
+/// Like [`outline`], but also returns `None` if the project has nothing that could be edited.
+fn editable_outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
+    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else { return Ok(None) };
+    let stack = with_binds(project, &document)?;
+    let has_secrets_or_configs = !document["secrets"].is_null() || !document["configs"].is_null();
+    if stack.binds.is_empty() && !has_secrets_or_configs {
+        return Ok(None);
+    }
+    Ok(Some(stack))
+}
+
+fn with_binds(project: &ProjectFlags, document: &Value) -> Result<Stack, Error> {
     let (name, files) = project.find()?;
     let directory = files.directory()?;
-    let binds = declared_binds(&document, &name, base(&directory));
-    Ok(Some(Stack { name, directory, dialect: Dialect::Project, binds, ..Stack::default() }))
+    let binds = declared_binds(document, &name, base(&directory));
+    Ok(Stack { name, directory, dialect: Dialect::Project, binds, ..Stack::default() })
 }
 
 /// The intent of a command that redefines no service.
@@ -38,7 +54,7 @@ pub(super) fn only_edits() -> Intent {
 
 /// Fails if [`send`] would, so that a command can find out before it stops anything.
 pub(super) async fn check(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
-    let Some(stack) = outline(project)?.filter(|stack| !stack.binds.is_empty()) else { return Ok(()) };
+    let Some(stack) = editable_outline(project)? else { return Ok(()) };
     let mut deploy = quiet_release(started);
     deploy.release.dry_run = true;
     deploy.preparation(client).run(&stack).await.map(drop)
@@ -53,7 +69,7 @@ fn quiet_release(started: &Names) -> DeployFlags {
 
 /// Sends the edits before the services in `started` start.
 pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
-    let Some(stack) = outline(project)?.filter(|stack| !stack.binds.is_empty()) else { return Ok(()) };
+    let Some(stack) = editable_outline(project)? else { return Ok(()) };
     let deploy = quiet_release(started);
     let prepared = deploy.preparation(client).run(&stack).await?;
     if let Some(swarm) = &prepared.swarm {
@@ -125,7 +141,7 @@ pub(super) async fn warn(client: &Client, project: &ProjectFlags) {
 
 /// Describes what has edits.
 async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<String>, Error> {
-    let Some(stack) = outline(project)?.filter(|stack| !stack.binds.is_empty()) else { return Ok(Vec::new()) };
+    let Some(stack) = editable_outline(project)? else { return Ok(Vec::new()) };
     let intent = only_edits();
     let (swarm, _) = facts::gather(client, &stack, &intent, stack_services(client, &stack.name).await?).await?;
     let disk = LocalDisk::of(&stack);

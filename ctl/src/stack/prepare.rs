@@ -95,6 +95,7 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
+        request::add_edited_secrets(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
         }

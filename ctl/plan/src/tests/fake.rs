@@ -12,6 +12,8 @@ use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles};
 use crate::spec::{binds, container, has_home, mounts};
 use crate::*;
 
+const DECLARATIONS: &str = "volumes: {named: , scratch: }\nsecrets: {token: {file: ./app.conf}}";
+
 /// A directory called `big` cannot be sent, unless it is left out.
 #[derive(Default)]
 pub(super) struct FakeDisk {
@@ -95,7 +97,7 @@ impl World {
     /// Reads services such as `db: {volumes: [./data:/d]}`, one on each line. All get an image.
     pub(super) fn read(&self, services: &str) -> Stack {
         let lines = services.lines().map(|line| format!("  {}\n", line.trim().replacen('{', "{image: app, ", 1)));
-        let text = format!("volumes: {{named: , scratch: }}\nservices:\n{}", lines.collect::<String>());
+        let text = format!("{DECLARATIONS}\nservices:\n{}", lines.collect::<String>());
         let mut document = shoal_compose::parse(&text).unwrap();
         let base = Base { directory: Path::new(self.directory), home: None };
         let binds = shoal_compose::declared_binds(&document, self.name, base);

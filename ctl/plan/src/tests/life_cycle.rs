@@ -114,6 +114,32 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
 }
 
 #[test]
+fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
+    let services = "app: {secrets: [token]}";
+    let edited = |world: &World| {
+        let stack = world.read(services);
+        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        Deployment::new(input).edited_secrets(input).into_iter().collect::<Vec<_>>()
+    };
+    let mut world = World::elsewhere();
+    world.put("/q/shop/app.conf", Found::TextFile);
+    world.up(services);
+    let first = identity(&world);
+    world.intent.selected = Some(Names::new());
+    assert_eq!(edited(&world), []);
+
+    world.disk.version += 1;
+    world.directory = "/q/shop";
+    assert_eq!(edited(&world), []);
+    world.directory = "/p/shop";
+    let token = EditedSecret { is_config: false, name: "shop_token".to_owned(), file: "/p/shop/app.conf".into() };
+    assert_eq!(edited(&world), [token]);
+    world.up(services);
+    assert_eq!(identity(&world), first);
+    assert_eq!(edited(&world), []);
+}
+
+#[test]
 fn a_label_cannot_make_the_client_send_another_path() {
     let mut world = World::on_node();
     world.up(APP);

@@ -88,6 +88,42 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
     assert_eq!(project.tasks(), before);
 }
 
+const SECRETS_FILE: &str = "
+services:
+  app:
+    image: IMAGE
+    init: true
+    command: [sleep, 1d]
+    secrets: [token]
+    configs: [settings]
+secrets: {token: {file: ./token}}
+configs: {settings: {file: ./settings}}
+";
+
+#[test]
+fn restart_sends_the_edited_files_of_secrets_and_configs() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    project.write("compose.yaml", &SECRETS_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    project.write("token", "old token,");
+    project.write("settings", "old settings");
+    project.shoal("compose up -d").ok();
+    let read = || project.shoal("compose exec app cat /run/secrets/token /settings");
+
+    project.write("token", "a new token,");
+    project.write("settings", "some new settings");
+    assert_has(&read().err, &["do not see the edits of ./settings, ./token"]);
+    project.shoal("compose restart").ok();
+    let after = read();
+    assert_eq!(after.err, "");
+    assert_eq!(after.ok(), "a new token,some new settings");
+
+    let before = project.tasks();
+    project.shoal("compose up -d").ok();
+    assert_eq!(project.tasks(), before);
+}
+
 const TEST_FILE: &str = "
 services:
   slow:
