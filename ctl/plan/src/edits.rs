@@ -41,7 +41,8 @@ pub struct Outcome {
     pub edits: Vec<FileEdit>,
     /// The record after the edits.
     pub record: SentRecord,
-    /// The files that this checkout lacks, and that are not deleted because it may never have had them.
+    /// The files that this checkout lacks, and that are not deleted because it may never have had them, or because they
+    /// have a service's data.
     pub kept: Vec<String>,
 }
 
@@ -101,7 +102,8 @@ impl<'a> Comparison<'a> {
             let found = remote.get(path);
             match self.change(path) {
                 Change::None => self.note_presence(path, &mut outcome.record),
-                Change::Missing => self.note_absence(path, &mut outcome),
+                Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
+                Change::Missing => {}
                 change if self.is_conflict(path, change, found) => conflicts.push(path.clone()),
                 Change::Edited(file) => self.apply_edit(path, file, found, &mut outcome),
                 Change::Deleted => apply_deletion(path, found, &mut outcome),
@@ -204,13 +206,13 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn note_absence(&self, path: &str, outcome: &mut Outcome) {
-        if let Some(FileRecord { sent: Some(sent), own }) = self.record.files.get(path)
-            && own.is_empty()
-            && *sent != Version::unknown()
-            && sent.state.kind != FileKind::Directory
-        {
-            outcome.kept.push(path.to_owned());
+    /// Returns whether the user may expect a missing file to be gone from the copy too.
+    fn may_expect_deletion(&self, path: &str) -> bool {
+        let Some(FileRecord { sent, own }) = self.record.files.get(path) else { return false };
+        let is_file = |version: &Version| *version != Version::unknown() && version.state.kind != FileKind::Directory;
+        match own.get(&self.update.checkout) {
+            Some(fetched) => fetched.as_ref().is_some_and(is_file) && self.has_mounted_path_above(path),
+            None => own.is_empty() && sent.as_ref().is_some_and(is_file),
         }
     }
 

@@ -123,6 +123,21 @@ fn an_edit_is_applied_unless_a_service_has_changed_the_same_file() {
 }
 
 #[test]
+fn a_fetched_file_outlives_its_deletion_in_the_checkout_with_a_warning() {
+    let mut copy = Copy::filled_with("a=1");
+    copy.files = files("a=1 rows=9");
+    copy.fetch(&mut files("a=1"));
+    let tidied = files("a=1");
+    let outcome = copy.compare(&local(&tidied)).send(&states(&copy.files)).unwrap();
+    assert_eq!(outcome.edits, []);
+    assert_eq!(outcome.kept, ["files/data/rows"]);
+
+    copy.replace(&tidied);
+    assert_eq!(copy.files, tidied);
+    assert!(copy.compare(&local(&tidied)).send(&states(&copy.files)).unwrap().kept.is_empty());
+}
+
+#[test]
 fn a_file_is_deleted_only_by_a_checkout_that_had_it() {
     let mut copy = Copy::filled_with("ignored=1 tracked=1");
     copy.send(&LocalFiles::new()).unwrap();

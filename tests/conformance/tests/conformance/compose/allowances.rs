@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::advice::from_project;
 use super::engines::Mode;
 use super::observation::Files;
 use super::recording::RecordedStep;
@@ -16,7 +17,7 @@ pub(super) enum Allowance {
     /// From elsewhere, the user fetches what services have written before editing, copying, moving or leaving it.
     FetchFirst,
     /// From elsewhere, the swarm may keep files of a checkout that the user has left, or of a mounted directory that
-    /// the user has deleted altogether.
+    /// the user has deleted altogether. It may also keep a file that the user has fetched and then deleted.
     KeptData,
 }
 
@@ -28,11 +29,35 @@ pub(super) struct Allowances {
     abandoned: BTreeSet<String>,
     /// The contents of all files when the user last abandoned some.
     older: BTreeSet<String>,
+    /// The contents that each fetched file has had since, by its path in the project.
+    fetched: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Allowances {
     pub(super) fn new(mode: Mode) -> Self {
-        Self { mode, unsent: BTreeMap::new(), abandoned: BTreeSet::new(), older: BTreeSet::new() }
+        Self {
+            mode,
+            unsent: BTreeMap::new(),
+            abandoned: BTreeSet::new(),
+            older: BTreeSet::new(),
+            fetched: BTreeMap::new(),
+        }
+    }
+
+    /// Takes note of a `fetch` or `replace` of a path in the project.
+    pub(super) fn note_fetch(&mut self, path: &str) {
+        self.fetched.entry(path.trim_start_matches("./").to_owned()).or_default();
+    }
+
+    fn note_deletions_of_fetched_files(&mut self, recorded: &RecordedStep) {
+        for (path, content) in &recorded.before.tree {
+            let name = from_project(&recorded.step.directory, path);
+            let Some(contents) = self.fetched.get_mut(name.trim_start_matches("./")) else { continue };
+            contents.insert(content.clone());
+            if !recorded.after.tree.contains_key(path) {
+                self.abandoned.extend(contents.iter().cloned());
+            }
+        }
     }
 
     /// Takes note of a step, before its results are compared.
@@ -48,6 +73,7 @@ impl Allowances {
                         contents.insert(before.files.get(path).cloned());
                     }
                 }
+                self.note_deletions_of_fetched_files(recorded);
                 if let (Some(directory), Mode::Elsewhere) = (&local.abandons, self.mode) {
                     let files = recorded.before.tree.iter().filter(|(path, _)| is_below(path, directory));
                     self.abandoned.extend(files.map(|(_, content)| content.clone()));

@@ -112,6 +112,7 @@ impl Replay<'_> {
         self.findings.allowances.insert(Allowance::FetchFirst);
         let paths: Vec<String> =
             files.iter().map(|file| advice::from_project(&recorded.step.directory, file)).collect();
+        paths.iter().for_each(|path| self.allowances.note_fetch(path));
         let text = format!("compose fetch {}", paths.join(" "));
         let output = self.run(recorded, &text);
         let checkout = read_tree(&self.workspace.root);
@@ -169,6 +170,7 @@ impl Replay<'_> {
                 Refusal::Other => return None,
             }
             for remedy in &advice.commands {
+                remedy.split(' ').skip(2).for_each(|path| self.allowances.note_fetch(path));
                 let output = self.run(recorded, remedy);
                 if output.code != 0 {
                     self.findings.add(Kind::Failure, format!("the advice failed: {}", output.err));
