@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use shoal_collections::SortedSet;
 
@@ -106,6 +107,16 @@ pub(super) fn write(file: &Path, value: &str) -> io::Result<()> {
     OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
 }
 
+/// Like [`write()`], but succeeds if the cgroup is gone, and its processes with it.
+pub(super) fn write_unless_removed(file: &Path, value: &str) -> io::Result<()> {
+    match write(file, value) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        // The cgroup was removed after its file was opened.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NODEV) => Ok(()),
+        outcome => outcome,
+    }
+}
+
 /// Moves this process, which must have one thread, into the cgroup in every hierarchy.
 pub(crate) fn enter(location: &CgroupLocation) -> Result<(), CgroupError> {
     // A thread that moves itself skips the kernel's global lock, which waits about 10 ms for an RCU grace period.
@@ -195,11 +206,7 @@ pub(crate) fn remove_empty(location: &CgroupLocation) {
 pub(crate) fn kill(location: &CgroupLocation) -> io::Result<()> {
     let Some((directory, _)) = location.directories.first() else { return Ok(()) };
     if location.v2 {
-        return match write(&directory.join("cgroup.kill"), "1") {
-            // The cgroup is gone, and its processes with it.
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            outcome => outcome,
-        };
+        return write_unless_removed(&directory.join("cgroup.kill"), "1");
     }
     signal_all(location, Signal::KILL);
     Ok(())

@@ -1,10 +1,10 @@
 //! Freezes and thaws a cgroup. The kernel holds this state, so it needs no record and outlives the keeper.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 
 use crate::cgroup::CgroupLocation;
-use crate::cgroup::apply::write;
+use crate::cgroup::apply::{write, write_unless_removed};
 
 /// Starts to freeze the cgroup and its descendants, and returns whether all processes have stopped. Call it again until
 /// they have.
@@ -22,10 +22,7 @@ pub(crate) fn freeze(location: &CgroupLocation) -> io::Result<bool> {
 pub(crate) fn thaw(location: &CgroupLocation) -> io::Result<()> {
     let Some(directory) = location.directory("freezer") else { return Ok(()) };
     let (file, value) = if location.v2 { ("cgroup.freeze", "0") } else { ("freezer.state", "THAWED") };
-    match write(&directory.join(file), value) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        outcome => outcome,
-    }
+    write_unless_removed(&directory.join(file), value)
 }
 
 /// Returns whether the cgroup is frozen or being frozen.
