@@ -271,8 +271,12 @@ fn down_removes_what_compose_would() {
         project.run("down -v --earlier-volumes").changes,
         "delete shop_data, delete shop_db-tmp-1, delete shop_db-tmp-a1-1"
     );
-    assert_eq!(project.run("down --project-files --rmi all").changes, "delete shop_files, delete db, delete web");
-    assert_eq!(project.run("-p shop down").changes, "delete tool, delete front, delete back");
+    // The files do not mount the path that `shop_files` holds.
+    assert_eq!(project.run("down --project-files --rmi all").changes, "delete db, delete web");
+    assert_eq!(
+        project.run("-p shop down --project-files").changes,
+        "delete tool, delete front, delete back, delete shop_files"
+    );
 }
 
 #[test]

@@ -256,7 +256,8 @@ fn on_a_node_a_writable_path_is_a_bind_and_stays_one() {
     for node in [Some("a"), Some("b"), None] {
         project.run_on(node);
         let later = project.run("up");
-        assert!(later.uploads.is_empty() && later.release == first.release, "{node:?}");
+        assert!(later.uploads.is_empty(), "{node:?}: {}", later.stderr);
+        assert_eq!(later.release, first.release, "{node:?}: {}", later.stderr);
         assert_eq!(later.stderr.contains("the path here is not used"), node != Some("a"));
     }
 
@@ -312,10 +313,12 @@ fn a_swarm_that_cannot_take_edits_gets_a_volume_that_is_filled_once() {
 
     project.write("data/db/log/second", "line");
     project.write("acme.json", "{}");
+    project.respond("/shoal/stacks/shop/homes", json!([{"Service": "shop_db", "NodeID": "b"}]));
     for node in [None, Some("a")] {
         project.run_on(node);
         let later = project.run("up");
-        assert!(later.uploads.is_empty() && later.release == first.release, "{node:?}");
+        assert!(later.uploads.is_empty(), "{node:?}: {}", later.stderr);
+        assert_eq!(later.release, first.release, "{node:?}: {}", later.stderr);
         later.says("./data/db stays in the volume shop_files-data-db-");
     }
 }
