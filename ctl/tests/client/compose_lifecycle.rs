@@ -384,10 +384,12 @@ fn an_attached_up_returns_the_chosen_exit_code_and_stops_the_rest() {
     let project = Project::with(|swarm| swarm.next_status = json!({"web": exited(3)}));
     let outcome = project.try_run("up --exit-code-from web");
     assert_eq!(outcome.code, 3, "{}", outcome.stderr);
-    for line in ["Attaching to db-1, web-1\n", "db-1   | hello from c-db\n", "web-1  | hello from c-web\n"] {
-        assert!(outcome.stdout.contains(line), "{}", outcome.stdout);
-    }
-    assert!(outcome.stdout.ends_with("web-1 exited with code 3\ndb-1 exited with code 143\n"), "{}", outcome.stdout);
+    let lines_with = |text: &str| outcome.stdout.lines().filter(|line| line.contains(text)).collect::<Vec<_>>();
+    // The logs of two containers arrive in any order.
+    let attaching = "Attaching to db-1, web-1";
+    assert_eq!(lines_with("web-1"), [attaching, "web-1  | hello from c-web", "web-1 exited with code 3"]);
+    assert_eq!(lines_with("db-1"), [attaching, "db-1   | hello from c-db", "db-1 exited with code 143"]);
+    assert_eq!(lines_with("exited"), ["web-1 exited with code 3", "db-1 exited with code 143"]);
     assert_eq!(outcome.changes, "stop web, stop db");
 }
 
