@@ -81,7 +81,7 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     let stack = project.name()?;
     let deletes = flags.deletes();
     let outline = if deletes == Deletes::default() { None } else { project.outline(&["volumes"], &[])? };
-    let paths = flags.named_paths(&project)?;
+    let paths = flags.named_paths(&project, &Names::new())?;
     let services = stack_services(client, &stack).await?;
     check_timeout(flags.timeout, &services)?;
     remove(RemoveArgs { detach: false, timeout: flags.timeout, stacks: vec![stack.clone()] }, client).await?;
@@ -96,14 +96,15 @@ impl DownFlags {
         Deletes { volumes: self.volumes, project_files: self.project_files, earlier_volumes: false }
     }
 
-    /// Returns the paths to which `--project-files` is limited.
-    fn named_paths(&self, project: &ProjectFlags) -> Result<Option<NamedPaths>, Error> {
+    /// Returns the paths to which `--project-files` is limited: those of the named services, or of all in the files.
+    fn named_paths(&self, project: &ProjectFlags, named: &Names) -> Result<Option<NamedPaths>, Error> {
         if !self.project_files {
             return Ok(None);
         }
         let Some(stack) = edits::outline(project)? else { return Ok(None) };
         let disk = LocalDisk::of(&stack);
-        let paths = stack.binds.iter().map(|bind| disk.resolve(&normalize(&bind.source))).collect();
+        let binds = stack.binds.iter().filter(|bind| named.is_empty() || named.contains(&bind.service));
+        let paths = binds.map(|bind| disk.resolve(&normalize(&bind.source))).collect();
         Ok(Some(NamedPaths { directory: disk.directory, paths }))
     }
 }
@@ -127,7 +128,7 @@ impl ComposeDownArgs {
             target: Target::Project { named: named.clone(), removes_orphans },
             deletes: Deletes { earlier_volumes: self.earlier_volumes, ..self.flags.deletes() },
         };
-        let paths = self.flags.named_paths(project)?;
+        let paths = self.flags.named_paths(project, &named)?;
         let removal = Removal { paths, ..Removal::plan(client, down).await? };
         let images = self.rmi.map(|which| which.of(outline.as_ref(), &named, &removal)).unwrap_or_default();
         if self.dry_run {

@@ -76,7 +76,10 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     ok("compose stop; compose replace ./data; compose start");
     assert_eq!(ok("compose exec web cat /data/rows"), "restored");
 
-    ok("compose exec db touch /data/last; compose down --volumes --project-files; compose up -d");
+    // Only `db` mounts `./app.conf`, which is in the same volume as `./data`.
+    ok("compose exec db touch /data/last; compose down; compose down --project-files web; compose up -d");
+    assert_eq!(ok("compose exec web ls /data"), "last\nrows\nseed");
+    ok("compose down --volumes --project-files; compose up -d");
     assert_eq!(ok("compose exec web ls /data"), "rows\nseed");
 }
 
