@@ -65,13 +65,7 @@ impl<'a> Sender<'a> {
         let record = remote.record(copy, update, &local).await?;
         let comparison = Comparison { directory: &self.disk.directory, update, record: &record, local: &local };
         let outcome = comparison.send(&remote.examine(comparison.paths_to_examine()).await?)?;
-        if let Some(first) = outcome.kept.first() {
-            note(&format!(
-                "WARNING: the swarm keeps {}, which this checkout lacks; `shoal compose replace {}` would delete that one",
-                comparison.list(&outcome.kept),
-                comparison.display(first).display()
-            ));
-        }
+        warn_of_kept(&comparison, &outcome.kept);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
         let summary = comparison.list(&edited);
         Ok(PendingEdits { update, copy, outcome, summary })
@@ -82,7 +76,7 @@ impl<'a> Sender<'a> {
             let count = outcome.edits.len();
             if !self.is_dry_run {
                 let remote = RemoteCopy::new(self.client, self.stack(), copy);
-                remote.apply(copy, &update.volume, outcome.edits, &outcome.record).await?;
+                remote.apply(copy, &update.volume, outcome.edits, &outcome.record).await.map_err(advise_on_conflict)?;
             }
             if count > 0 && !quiet {
                 let verb = if self.is_dry_run { "Would send" } else { "Sent" };
@@ -160,5 +154,30 @@ impl<'a> Sender<'a> {
         let tree = scanned.map_err(|obstacle| self.disk.unsendable(root, &obstacle))?;
         tree.warn_of_skipped();
         Ok(tree)
+    }
+}
+
+fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
+    if kept.is_empty() {
+        return;
+    }
+    let mut warning = format!("WARNING: the swarm keeps {}, which this checkout lacks", comparison.list(kept));
+    // `replace` refuses to delete a file that is itself mounted.
+    if let Some(path) = kept.iter().find(|path| !comparison.is_named(path)) {
+        warning += &format!("; `shoal compose replace {}` would delete that one", comparison.display(path).display());
+    }
+    note(&warning);
+}
+
+/// The node finds the conflicts that a comparison of single files cannot, such as a directory that became a symlink.
+fn advise_on_conflict(error: Error) -> Error {
+    match error {
+        Error::Api { status: 409, message, .. } => Error::Task {
+            message: format!("failed to send the edits: {message}"),
+            hint: "run the command again; if a service has changed the same directory, choose one version of it with \
+                   `shoal compose fetch` or `shoal compose replace`"
+                .to_owned(),
+        },
+        other => other,
     }
 }

@@ -101,7 +101,9 @@ impl Comparison<'_> {
         !is_as_sent && (self.has_own_version(path) || !self.is_named(path))
     }
 
-    fn is_named(&self, path: &str) -> bool {
+    /// Returns whether the path is one of the update's own, and not merely below one.
+    #[must_use]
+    pub fn is_named(&self, path: &str) -> bool {
         self.update.paths.contains_key(&self.update.volume.local_path(path))
     }
 

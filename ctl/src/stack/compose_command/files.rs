@@ -237,10 +237,17 @@ impl Download {
         let top = self.staging.join(DOWNLOAD);
         let staging = Directory { stack: String::new(), path: self.staging.clone() };
         let unreadable = |obstacle| Error::file("fetch", &self.root)(io::Error::other(obstacle));
-        let tree = Tree::scan(&staging, &top, &[]).map_err(unreadable)?;
+        let mut tree = Tree::scan(&staging, &top, &[]).map_err(unreadable)?;
+        let inner = |path: &Path| path.strip_prefix(&top).unwrap_or(path).to_owned();
+        for (path, _) in tree.entries.extract_if(.., |(path, _)| inner(path).to_str().is_none()) {
+            note(&format!(
+                "WARNING: {} is not fetched, because its name is not UTF-8; rename it in a container",
+                self.root.join(inner(&path)).display()
+            ));
+        }
         let name_of = |path: &Path| {
             let mut name = update.volume.inner_path(&self.root);
-            name.extend(path.strip_prefix(&top).unwrap_or(path));
+            name.extend(&inner(path));
             name
         };
         let files = describe_tree(&tree, &name_of, &SentRecord::default())?;
@@ -268,10 +275,14 @@ fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(
     Ok(())
 }
 
+fn is_directory(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|found| found.is_dir())
+}
+
 /// Leaves a directory that still has entries.
 fn remove_entry(path: &Path) -> io::Result<()> {
-    let is_directory = path.symlink_metadata().is_ok_and(|found| found.is_dir());
-    match if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) } {
+    let removed = if is_directory(path) { fs::remove_dir(path) } else { fs::remove_file(path) };
+    match removed {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => Ok(()),
         removed => removed,
     }
@@ -280,10 +291,15 @@ fn remove_entry(path: &Path) -> io::Result<()> {
 /// Moves a file or a symlink into the checkout, or creates a directory there.
 fn take_entry(staged: &Path, local: &Path) -> io::Result<()> {
     let metadata = staged.symlink_metadata()?;
-    if metadata.is_dir() || local.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+    if metadata.is_dir() || is_directory(local) {
         remove_entry(local)?;
     }
     if !metadata.is_dir() {
+        if is_directory(local) {
+            return Err(io::Error::other(
+                "it is no longer a directory in the swarm, but has files here that were not sent; move them elsewhere",
+            ));
+        }
         return fs::rename(staged, local);
     }
     fs::create_dir_all(local)?;
