@@ -118,8 +118,12 @@ impl DeployFlags {
         let call = client.post(revisions_path(&stack.name), "release the stack").json(&request);
         let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if is_atomic || flags.dry_run {
+            let prune_flag = match self.intent.meaning {
+                Meaning::Compose => "--remove-orphans",
+                Meaning::Swarm => "--prune",
+            };
             for orphan in orphans.iter().filter(|_| !self.prune) {
-                note(&format!("Service {orphan} is not in the files; --prune removes it"));
+                note(&format!("Service {orphan} is not in the files; {prune_flag} removes it"));
             }
             let revision = admitted?;
             if let Some(swarm) = swarm.filter(|_| !flags.wait.quiet) {
