@@ -29,6 +29,7 @@ mod project;
 mod release;
 mod remove;
 mod request;
+mod secrets;
 mod stop;
 mod transfer;
 mod tree;

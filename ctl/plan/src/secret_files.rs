@@ -6,50 +6,79 @@
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::ServiceSpec;
-use shoal_compose::{DataSource, StackSecretOrConfig};
+use shoal_collections::SortedSet;
+use shoal_compose::{DataSource, Stack};
 
 use crate::directory::{Directory, normalize};
 use crate::facts::Input;
+use crate::intent::Meaning;
 use crate::sent_label::{SentPath, SentPaths, read_label};
 use crate::spec::container;
 
-const SECRET_PREFIX: &str = "secret:";
-const CONFIG_PREFIX: &str = "config:";
+/// A secret or a config, by its name in the swarm.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SecretName {
+    Secret(String),
+    Config(String),
+}
 
 /// A deployed secret or config whose file has been edited.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EditedSecret {
-    pub is_config: bool,
-    pub name: String,
+    pub name: SecretName,
     pub file: PathBuf,
+}
+
+impl SecretName {
+    fn used_by(spec: &ServiceSpec) -> Vec<Self> {
+        let Some(container) = container(spec) else { return Vec::new() };
+        let secrets = container.secrets.iter().map(|secret| Self::Secret(secret.secret_name.clone()));
+        secrets.chain(container.configs.iter().map(|config| Self::Config(config.config_name.clone()))).collect()
+    }
+
+    fn label_key(&self) -> String {
+        match self {
+            Self::Secret(name) => format!("secret:{name}"),
+            Self::Config(name) => format!("config:{name}"),
+        }
+    }
+
+    fn source<'a>(&self, stack: &'a Stack) -> Option<&'a DataSource> {
+        let declaration = match self {
+            Self::Secret(name) => stack.secrets.iter().find(|secret| secret.spec.name == *name),
+            Self::Config(name) => stack.configs.iter().find(|config| config.spec.name == *name),
+        };
+        declaration.map(|declaration| &declaration.source)
+    }
+
+    fn declared_file(&self, stack: &Stack) -> Option<PathBuf> {
+        let DataSource::File(file) = self.source(stack)? else { return None };
+        Some(normalize(file))
+    }
+
+    fn recorded_file(&self, deployed: &ServiceSpec) -> Option<SentPath> {
+        read_label(deployed)?.remove(&self.label_key())
+    }
 }
 
 /// Returns the entries for a service that the files define.
 pub(crate) fn declared(input: Input<'_>, spec: &ServiceSpec) -> SentPaths {
     let mut entries = SentPaths::new();
-    let Some(container) = container(spec) else { return entries };
-    let mut add = |prefix: &str, name: &str, declarations: &[StackSecretOrConfig]| {
-        let declaration = declarations.iter().find(|declaration| declaration.spec.name == name);
-        if let Some(DataSource::File(file)) = declaration.map(|declaration| &declaration.source) {
-            let path = Directory::of(input.stack).relative(&normalize(file));
-            entries.insert(format!("{prefix}{name}"), describe(input, &path));
+    for name in SecretName::used_by(spec) {
+        if let Some(file) = name.declared_file(input.stack) {
+            entries.insert(name.label_key(), describe(input, &Directory::of(input.stack).relative(&file)));
         }
-    };
-    for secret in &container.secrets {
-        add(SECRET_PREFIX, &secret.secret_name, &input.stack.secrets);
-    }
-    for config in &container.configs {
-        add(CONFIG_PREFIX, &config.config_name, &input.stack.configs);
     }
     entries
 }
 
 /// Returns the entries of a deployed service as they will be once its edits are sent.
 pub(crate) fn after_edits(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths {
-    let mut entries = recorded(deployed);
-    for (_, sent) in entries.iter_mut() {
-        if is_edited(input, sent) {
-            *sent = describe(input, &sent.path);
+    let mut entries = SentPaths::new();
+    for name in SecretName::used_by(deployed) {
+        if let Some(sent) = name.recorded_file(deployed) {
+            let entry = if is_edited(input, &sent) { describe(input, &sent.path) } else { sent };
+            entries.insert(name.label_key(), entry);
         }
     }
     entries
@@ -57,18 +86,48 @@ pub(crate) fn after_edits(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths
 
 pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecret> {
     let mut edited = Vec::new();
-    for (key, sent) in recorded(deployed).into_iter().filter(|(_, sent)| is_edited(input, sent)) {
-        let Some((_, name)) = key.split_once(':') else { continue };
-        let is_config = key.starts_with(CONFIG_PREFIX);
-        edited.push(EditedSecret { is_config, name: name.to_owned(), file: sent.local_path(input) });
+    for name in SecretName::used_by(deployed) {
+        if let Some(sent) = name.recorded_file(deployed).filter(|sent| is_edited(input, sent)) {
+            edited.push(EditedSecret { name, file: sent.local_path(input) });
+        }
     }
     edited
 }
 
-fn recorded(deployed: &ServiceSpec) -> SentPaths {
-    let mut entries = read_label(deployed).unwrap_or_default();
-    entries.retain(|key, _| key.starts_with(SECRET_PREFIX) || key.starts_with(CONFIG_PREFIX));
-    entries
+/// Returns the declared secrets and configs whose data the command must not change.
+///
+/// In Compose, each container has the data that its own files named. Here, a name has one current version, which a service
+/// gets with its next edit. A test's password must not reach production that way. `prunes` says that the release removes
+/// the services that are not in the files.
+#[must_use]
+pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedSet<SecretName> {
+    let Input { stack, intent, swarm, .. } = input;
+    let mut protected = SortedSet::new();
+    if intent.meaning == Meaning::Swarm {
+        return protected;
+    }
+    for deployed in swarm.deployed_services().map(|service| &service.spec) {
+        let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
+        let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
+        let is_redefined = is_active && input.is_selected(&deployed.name);
+        for name in SecretName::used_by(deployed).into_iter().filter(|name| name.source(stack).is_some()) {
+            let recorded = name.recorded_file(deployed);
+            let has_same_file =
+                recorded.as_ref().is_some_and(|sent| Some(sent.local_path(input)) == name.declared_file(stack));
+            let is_own_edit = has_same_file && recorded.as_ref().is_some_and(|sent| is_edited(input, sent));
+            let may_change = if intent.one_off.is_some() {
+                is_own_edit
+            } else if is_orphan {
+                prunes || has_same_file
+            } else {
+                is_redefined || has_same_file || recorded.is_none()
+            };
+            if !may_change {
+                protected.insert(name);
+            }
+        }
+    }
+    protected
 }
 
 /// Another checkout may have a developer's password. A file that was deleted after its release changes nothing.

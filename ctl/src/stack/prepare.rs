@@ -4,14 +4,14 @@ use shoal_api::types::ReleaseRequest;
 use shoal_compose::{Dialect, Stack};
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
-    let_complete,
+    let_complete, protected_secrets,
 };
 
 use super::disk::LocalDisk;
 use super::images::{self, ImageFlags, ImageVolumes};
 use super::members::StackObjects;
 use super::transfer::Sender;
-use super::{facts, networks, request, select};
+use super::{facts, networks, request, secrets, select};
 use crate::error::Error;
 use crate::output::console::note;
 use crate::transport::Client;
@@ -85,6 +85,7 @@ impl Preparation<'_> {
             let others = facts::other_copies(client, &stack.name, swarm).await;
             plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
         }
+        secrets::check_unchanged(client, &stack.name, &prepared.request, &protected_secrets(input, self.prune)).await?;
         let volumes = self.pin_images(part, prepared, true).await?;
         if intent.meaning == Meaning::Compose && intent.one_off.is_none() && !is_dry_run {
             self.images.check_replacements(client, &prepared.request, &prepared.known).await?;
@@ -95,7 +96,7 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         plan.adapt(&mut prepared.request, &images).iter().for_each(|line| note(line));
-        request::add_edited_secrets(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
+        secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
         }

@@ -5,9 +5,8 @@ mod environment;
 use shoal_api::types::{
     NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, Secret, SecretSpec, ServiceMode, ServiceSpec,
 };
-use shoal_collections::{SortedMap, SortedSet};
+use shoal_collections::SortedMap;
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
-use shoal_plan::EditedSecret;
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
@@ -57,26 +56,6 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
     let specs: Vec<_> = request.services.iter().map(|service| service.spec.clone()).collect();
     check_host_access(client, &specs).await?;
     Ok(request)
-}
-
-/// Adds the secrets and configs of deployed services with their new data, unless the request has them.
-pub(super) async fn add_edited_secrets(
-    client: &Client,
-    request: &mut ReleaseRequest,
-    edited: SortedSet<EditedSecret>,
-) -> Result<(), Error> {
-    for EditedSecret { is_config, name, file } in edited {
-        let kind = if is_config { Kind::Config } else { Kind::Secret };
-        if kind.choose(&request.secrets, &request.configs).iter().any(|spec| spec.name == name) {
-            continue;
-        }
-        let existing = find_existing(client, kind, request).await?;
-        if let Some(deployed) = existing.into_iter().find(|known| known.spec.name == name) {
-            let data = input::read(&file, SECRET_OR_CONFIG_BYTES_MAX)?.into();
-            kind.choose(&mut request.secrets, &mut request.configs).push(SecretSpec { data, ..deployed.spec });
-        }
-    }
-    Ok(())
 }
 
 async fn check_networks(client: &Client, external: &[String]) -> Result<(), Error> {

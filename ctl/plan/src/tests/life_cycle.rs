@@ -1,6 +1,9 @@
 //! When containers and anonymous volumes are kept, and what a one-off task mounts.
 
+use std::path::Path;
+
 use shoal_api::types::{RestartCondition, Task, TaskState, UpdateOrder};
+use shoal_compose::DataSource;
 use shoal_syntax::label::{COMPOSE_CONTAINER, SENT_PATHS, STOPPED};
 
 use super::fake::World;
@@ -132,11 +135,32 @@ fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
     world.directory = "/q/shop";
     assert_eq!(edited(&world), []);
     world.directory = "/p/shop";
-    let token = EditedSecret { is_config: false, name: "shop_token".to_owned(), file: "/p/shop/app.conf".into() };
+    let token = EditedSecret { name: SecretName::Secret("shop_token".to_owned()), file: "/p/shop/app.conf".into() };
     assert_eq!(edited(&world), [token]);
     world.up(services);
     assert_eq!(identity(&world), first);
     assert_eq!(edited(&world), []);
+}
+
+#[test]
+fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
+    let mut world = World::elsewhere();
+    world.up("app: {secrets: [token]}");
+    let is_protected = |world: &World, services: &str, file: &str, prunes: bool| {
+        let mut stack = world.read(services);
+        stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
+        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        !protected_secrets(input, prunes).is_empty()
+    };
+    assert!(!is_protected(&world, "app: {secrets: [token]}", "test.txt", false));
+    assert!(is_protected(&world, "check: {secrets: [token]}", "test.txt", false));
+    assert!(!is_protected(&world, "check: {secrets: [token]}", "test.txt", true));
+    assert!(!is_protected(&world, "check: {secrets: [token]}", "app.conf", false));
+
+    world.intent.one_off = Some("shop_app-run-1".to_owned());
+    world.disk.version += 1;
+    assert!(is_protected(&world, "app: {secrets: [token]}", "test.txt", false));
+    assert!(!is_protected(&world, "app: {secrets: [token]}", "app.conf", false));
 }
 
 #[test]

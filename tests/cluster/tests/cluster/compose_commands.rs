@@ -122,6 +122,13 @@ fn restart_sends_the_edited_files_of_secrets_and_configs() {
     let before = project.tasks();
     project.shoal("compose up -d").ok();
     assert_eq!(project.tasks(), before);
+
+    project.write("test-token", "the token of a test");
+    project.write("test.yaml", "secrets: {token: {file: ./test-token}}");
+    project.write("token", "the third token");
+    let refused = project.shoal("compose -f compose.yaml -f test.yaml run app true");
+    assert_has(&refused.err, &["would change the data of a secret or config", "shop_token"]);
+    assert_eq!(project.shoal("compose run app cat /run/secrets/token").ok(), "the third token");
 }
 
 const TEST_FILE: &str = "
