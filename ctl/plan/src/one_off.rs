@@ -52,7 +52,7 @@ pub struct Parent {
 }
 
 /// Chooses between the template and the deployed `service`, and removes from the request what need not be released.
-/// `networks` are those of the stack.
+/// `networks` are those of the swarm.
 pub fn choose_parent(
     request: &mut ReleaseRequest,
     template: &str,
@@ -69,10 +69,14 @@ pub fn choose_parent(
     let is_usable = |deployed: &&ServiceSpec| {
         // Older managers would give the task the service's own anonymous volumes.
         let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
-        // A task can add and override variables, but not remove one.
-        let drops_variable = variable_names(deployed).any(|name| !variable_names(&wanted).any(|it| it == name));
         let has_same_settings = Settings::of(deployed, networks) == Settings::of(&wanted, networks);
-        has_fresh_volumes && has_same_settings && !drops_variable && !starts_dependency
+        // A service that is not released may still have earlier versions.
+        let may_have_old_files = swarm.is_current() && has_secrets_or_configs(deployed) && released(service).is_none();
+        has_fresh_volumes
+            && has_same_settings
+            && !drops_setting(deployed, &wanted)
+            && !may_have_old_files
+            && !starts_dependency
     };
     let Some(deployed) = deployed.filter(is_usable) else {
         return Parent { service: template.to_owned(), differences: OneOffSpec::default() };
@@ -81,6 +85,21 @@ pub fn choose_parent(
     differences.fresh_volumes = mounts(deployed).any(stands_for_anonymous);
     request.services.retain(|it| it.spec.name != template);
     Parent { service: service.to_owned(), differences }
+}
+
+/// A task can add and override these settings, but not remove one.
+fn drops_setting(deployed: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    let drops_variable = variable_names(deployed).any(|name| !variable_names(wanted).any(|it| it == name));
+    let Some((deployed, wanted)) = container(deployed).zip(container(wanted)) else { return drops_variable };
+    let drops_entrypoint = !deployed.command.is_empty() && wanted.command.is_empty();
+    let drops_command = !deployed.args.is_empty() && wanted.args.is_empty();
+    let drops_user = !deployed.user.is_empty() && wanted.user.is_empty();
+    let drops_directory = !deployed.dir.is_empty() && wanted.dir.is_empty();
+    drops_variable || drops_entrypoint || drops_command || drops_user || drops_directory
+}
+
+fn has_secrets_or_configs(spec: &ServiceSpec) -> bool {
+    container(spec).is_some_and(|container| !container.secrets.is_empty() || !container.configs.is_empty())
 }
 
 fn variable_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
@@ -115,8 +134,8 @@ impl Settings {
         };
         let secrets = container.secrets.iter().map(|it| (&it.secret_name, it.file.as_ref().map(|file| &file.name)));
         let configs = container.configs.iter().map(|it| (&it.config_name, it.file.as_ref().map(|file| &file.name)));
-        // The swarm has a network's ID in place of its name. That of an external one is not known here.
-        let own_network = |target: &String| known.iter().find(|it| it.id == *target || it.name == *target);
+        // The swarm has a network's ID in place of its name.
+        let find_network = |target: &String| known.iter().find(|it| it.id == *target || it.name == *target);
         let networks = &spec.task_template.networks;
         let is_setting = |key: &&String| key.starts_with(PREFIX) && !key.starts_with("shoal.compose.");
         let labels: Vec<_> = container.labels.iter().filter(|(key, _)| is_setting(key)).collect();
@@ -124,7 +143,7 @@ impl Settings {
         Self {
             mounts: container.mounts.iter().filter(|mount| !is_anonymous(mount)).map(describe).collect(),
             files: secrets.chain(configs).map(|file| format!("{file:?}")).collect(),
-            networks: networks.iter().filter_map(|it| own_network(&it.target)).map(|it| it.name.clone()).collect(),
+            networks: networks.iter().filter_map(|it| find_network(&it.target)).map(|it| it.name.clone()).collect(),
             others: format!(
                 "{} {labels:?} {hosts:?} {read_only} {capability_add:?} {capability_drop:?} {sysctls:?} {hostname}",
                 networks.len()

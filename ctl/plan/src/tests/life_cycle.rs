@@ -214,8 +214,11 @@ fn run(world: &mut World, services: &str) -> String {
 
 #[test]
 fn a_run_uses_the_deployed_service_only_if_it_has_the_mounts_of_the_files() {
-    let deployed = "app: {volumes: [named:/n, /cache, ./conf:/c:ro], environment: [A=1]}";
+    let deployed = "app: {volumes: [named:/n, /cache, ./conf:/c:ro], environment: [A=1], user: app, command: serve}";
     for (services, expected) in [
+        (deployed.replace("user: app", "user: root"), "shop_app true"),
+        (deployed.replace(", user: app", ""), "shop_app-run-0 false"),
+        (deployed.replace(", command: serve", ""), "shop_app-run-0 false"),
         (deployed.to_owned(), "shop_app true"),
         (deployed.replace("A=1", "A=2"), "shop_app true"),
         (deployed.replace("A=1", "B=1"), "shop_app-run-0 false"),

@@ -6,7 +6,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use clap::Args;
-use shoal_api::types::OneOffSpec;
+use shoal_api::types::{NetworkResource, OneOffSpec};
 use shoal_compose::{Dialect, service_name};
 use shoal_plan::one_off::{self, Parent};
 use shoal_plan::{Intent, Meaning, SwarmFacts};
@@ -96,8 +96,9 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     let mut prepared = deploy.preparation(client).run(&stack).await?;
     let deployed = SwarmFacts { services: prepared.known.services.clone(), ..SwarmFacts::default() };
     let swarm = prepared.swarm.as_ref().unwrap_or(&deployed);
+    let networks: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
     let Parent { service: parent, differences: mut spec } =
-        one_off::choose_parent(&mut prepared.request, &template, &service, swarm, &prepared.known.networks);
+        one_off::choose_parent(&mut prepared.request, &template, &service, swarm, &networks);
     args.command.apply(words, &mut spec)?;
     let uses_template = parent == template;
     if (uses_template || !spec.command.is_empty()) && !managers_are_current(client).await? {
