@@ -35,6 +35,11 @@ pub(crate) fn is_exit(error: &str) -> bool {
     error.starts_with("task: ")
 }
 
+/// Recognizes the error of a task that was stopped because a `post_start` command failed.
+pub(crate) fn is_post_start_failure(error: &str) -> bool {
+    error.starts_with("task: post_start failed")
+}
+
 /// Recognizes the error of a task that runs on while its health check fails.
 pub(crate) fn is_unhealthy(error: &str) -> bool {
     error.starts_with("unhealthy")

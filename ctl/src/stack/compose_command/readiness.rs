@@ -3,8 +3,9 @@
 use shoal_api::types::{Service, Task, TaskState};
 use shoal_collections::{SortedMap, SortedSet};
 use shoal_plan::Names;
+use shoal_syntax::label::POST_START;
 
-use crate::error::{Error, Operation};
+use crate::error::{Error, Operation, daemon_text};
 use crate::follow::Follow;
 use crate::output::screen::{Line, Screen};
 use crate::service::{is_stopped, print_task_tail, slot_or_node};
@@ -129,7 +130,7 @@ pub(super) async fn until_started(
             for task in snapshot.tasks_of(service).filter(|task| !earlier.contains(&task.id)) {
                 let slot = slot_or_node(task, Some(&service.spec.mode));
                 let name = format!("{}.{}", service.spec.name, snapshot.index(service, task));
-                if has_started(task) {
+                if has_completed_start(task) {
                     started.insert(slot);
                 } else if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                     drop(follow);
@@ -149,6 +150,14 @@ pub(super) async fn until_started(
         }
         follow.pause().await?;
     }
+}
+
+/// As in Compose, a container's `post_start` commands are part of its start. Its node reports a reason only after them.
+fn has_completed_start(task: &Task) -> bool {
+    let has_hooks =
+        task.spec.container_spec.as_ref().is_some_and(|container| container.labels.contains_key(POST_START));
+    let runs_hooks = has_hooks && task.status.state == TaskState::Starting && task.status.reason.is_none();
+    has_started(task) && !runs_hooks && !daemon_text::is_post_start_failure(&task.status.err)
 }
 
 /// The tasks of a job or a global service are not known in advance, so it counts as one.

@@ -45,6 +45,13 @@ fn it_succeeds_once_every_container_has_started_whatever_becomes_of_it() {
 }
 
 #[test]
+fn it_fails_and_starts_no_dependent_if_a_post_start_command_fails() {
+    let mut swarm = Swarm::new();
+    assert_eq!(up(&mut swarm, &[&service("db", "fail its hook"), &app("db")]), RevisionState::Failed);
+    assert_eq!(swarm.attempts("app"), 0);
+}
+
+#[test]
 fn it_waits_for_a_container_that_has_not_started_even_if_an_earlier_release_created_it() {
     let mut swarm = Swarm::new();
     let db = service("db", "pull");

@@ -110,6 +110,10 @@ impl Swarm {
             "pull" => TaskStatus::new(TaskState::Preparing, "", now),
             "exit 0" => exited(TaskState::Complete, 0, now),
             "exit 1" => exited(TaskState::Failed, 1, now),
+            "fail its hook" => TaskStatus {
+                error: "task: post_start failed: exit 3".to_owned(),
+                ..exited(TaskState::Failed, 143, now)
+            },
             "lack program" => {
                 TaskStatus { error: "no such file".to_owned(), ..TaskStatus::new(TaskState::Failed, "", now) }
             }

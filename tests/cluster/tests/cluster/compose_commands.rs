@@ -88,6 +88,27 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
     assert_eq!(project.tasks(), before);
 }
 
+const HOOK_FILE: &str = "
+services:
+  app:
+    image: IMAGE
+    init: true
+    command: [sleep, 1d]
+    post_start: [{command: [sh, -c, 'sleep 0.5; exit 3']}]
+";
+
+#[test]
+fn a_failed_post_start_command_fails_every_command_that_starts_the_container() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    project.write("compose.yaml", &HOOK_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
+    for command in ["compose up -d", "compose start", "compose restart"] {
+        let failed = project.shoal(command);
+        assert!(failed.code == 1 && failed.err.contains("post_start failed"), "{command}: {}", failed.err);
+    }
+}
+
 const SECRETS_FILE: &str = "
 services:
   app:

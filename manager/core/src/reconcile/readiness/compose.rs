@@ -13,8 +13,11 @@ use crate::store::{Slot, Tables};
 
 /// Begins the status error of a task that keeps running although its health check fails.
 const UNHEALTHY: &str = "unhealthy";
+/// Begins the status error of a task that its node has stopped because a `post_start` command failed.
+const POST_START_FAILED: &str = "task: post_start failed";
 
 /// Returns whether each slot has started a container with the service's spec, even if that has exited since.
+/// Its `post_start` commands are part of the start.
 pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
     if is_judged_as_usual(service) {
         return readiness(tables, service, Condition::Started);
@@ -27,7 +30,7 @@ pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
             continue;
         }
         match slot.last_exit() {
-            Some(task) if was_started(task) => count += 1,
+            Some(task) if was_started(task) && !task.status.error.starts_with(POST_START_FAILED) => count += 1,
             Some(task) => return Readiness::Failed(task_failure(task)),
             None => {
                 if let Some(task) = slot.live().find(|task| !task.status.error.is_empty()) {
