@@ -21,6 +21,7 @@ use super::remove::remove_services;
 use super::wait::{self, grace_period, send_signal};
 use crate::error::Error;
 use crate::limits::CONCURRENT_CONTAINERS_MAX;
+use crate::output::console::note;
 use crate::output::screen::Screen;
 use crate::service::{UpdateOptions, fetch, is_stopped, send};
 use crate::transport::Client;
@@ -44,13 +45,28 @@ pub(super) async fn end_services(
     }
     let limit = seconds.map(|seconds| Duration::from_secs(seconds.into()));
     services.iter().try_for_each(|service| check(service, ending, limit))?;
-    for stage in stages(stack, services).iter().rev() {
+    for stage in stages(stack, services.clone()).iter().rev() {
         let deadline = limit.map(|limit| Instant::now() + limit);
         let endings = stage.iter().map(|service| end_service(client, stack, service, ending, limit));
         let outcomes: Vec<_> = stream::iter(endings).buffered(CONCURRENT_CONTAINERS_MAX).collect().await;
         Error::all(outcomes.into_iter().filter_map(Result::err).collect())?;
         let is_in_stage = |task: &Task| stage.iter().any(|service| service.id == task.service_id);
         wait::until_stopped(client, stack, &is_in_stage, deadline, Screen::Quiet).await?;
+    }
+    warn_of_unreachable(client, stack, &services).await
+}
+
+/// A container whose node is cut off goes on running, and writing.
+async fn warn_of_unreachable(client: &Client, stack: &str, services: &[Service]) -> Result<(), Error> {
+    let snapshot = Snapshot::fetch(client, stack).await?;
+    for service in services {
+        for task in snapshot.tasks_of(service).filter(|task| is_running(task) && snapshot.is_away(task)) {
+            note(&format!(
+                "WARNING: {} is unreachable, so a container of {} may run there until it returns",
+                snapshot.hostname(task),
+                service.spec.name
+            ));
+        }
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::note;
 use crate::output::screen::Screen;
 use crate::service::is_stopped;
-use crate::stack::containers::{Container, Snapshot, State, has_ended, is_cron_job};
+use crate::stack::containers::{Container, Snapshot, State, has_ended, has_started, is_cron_job};
 use crate::stack::members::stack_services;
 use crate::stack::order::{conditions, stages};
 use crate::stack::project::ProjectFlags;
@@ -179,7 +179,25 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
         earlier.extend(replaced.map(|task| task.id.clone()));
         started.push(service);
     }
-    readiness::until_started(client, stack, &started, &earlier).await
+    readiness::until_started(client, stack, &started, &earlier).await?;
+    warn_of_other_nodes(&snapshot, &Snapshot::fetch(client, stack).await?, &started);
+    Ok(())
+}
+
+/// Only its own node has a container's files. The managers choose another if that one cannot run it.
+fn warn_of_other_nodes(before: &Snapshot, after: &Snapshot, started: &[Service]) {
+    let earlier = before.containers(started);
+    for container in after.containers(started) {
+        let Some(old) = earlier.iter().find(|old| old.name == container.name) else { continue };
+        if has_started(&old.task) && old.task.node_id != container.task.node_id {
+            note(&format!(
+                "WARNING: {} started on {}, without the files outside its volumes that it had on {}",
+                container.name,
+                after.hostname(&container.task),
+                before.hostname(&old.task)
+            ));
+        }
+    }
 }
 
 fn has_exited_by_itself(container: &Container<'_>) -> bool {
