@@ -20,7 +20,7 @@ use crate::notes::{self, WARNING};
 use crate::other_stacks::{self, OtherCopy};
 use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::refusal::Refusal;
-use crate::sent_paths::{self, Deployment, Refreshed};
+use crate::sent_paths::{self, Deployment, Refreshed, Unsent};
 use crate::spec::{mounts, volume_label};
 use crate::transfers::{Images, Transfers, is_needed};
 use crate::uses::Uses;
@@ -229,6 +229,23 @@ impl<'a> Plan<'a> {
             request.services.push(ReleaseService { spec, ..ReleaseService::default() });
         }
         notes
+    }
+
+    /// Returns a line for each running service that the command does not name, and restarts for its edits.
+    #[must_use]
+    pub fn describe_restarts(&self) -> Vec<String> {
+        let Input { intent, swarm, .. } = self.input;
+        let mut restarted = SortedSet::new();
+        for unsent in Deployment::unsent(self.input) {
+            let Unsent::Edited { service, path } = unsent else { continue };
+            let is_refreshed = self.refreshed.iter().any(|it| it.spec.name == service);
+            let is_named = intent.started.contains(&service);
+            let is_stopped = swarm.deployed(&service).is_some_and(|spec| spec.labels.contains_key(STOPPED));
+            if is_refreshed && !is_named && !is_stopped {
+                restarted.insert(format!("Restarting service {service} for the edits of {}", path.display()));
+            }
+        }
+        restarted.into_iter().collect()
     }
 
     /// Under `shoal up`, an edit of a mounted file replaces the tasks, wherever the file lives. Compose leaves them running.

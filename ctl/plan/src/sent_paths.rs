@@ -113,8 +113,9 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
         let is_started = input.is_selected(name) || input.intent.started.contains(name);
         let is_redefined = input.is_selected(name) && !keeps_definition(input, name);
         // New files would run its command again.
-        let stays_exited = has_exited(service, input.swarm) && !is_started;
-        let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !stays_exited;
+        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
+        let would_run_again = (is_job || has_exited(service, input.swarm)) && !is_started;
+        let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !would_run_again;
         if sees_edits && is_from_this_checkout(input, &service.spec) {
             let sent = sent_paths(input, &service.spec);
             if !sent.is_empty() || !secret_files::edited(input, &service.spec).is_empty() {

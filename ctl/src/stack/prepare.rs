@@ -102,6 +102,9 @@ impl Preparation<'_> {
         }
         // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
         let sends_in_passing = intent.one_off.is_some() || !intent.started.is_empty();
+        if sends_in_passing && !is_dry_run {
+            plan.describe_restarts().iter().for_each(|line| note(line));
+        }
         sender.send_edits(edits, quiet && !sends_in_passing).await
     }
 

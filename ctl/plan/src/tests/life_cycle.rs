@@ -117,6 +117,20 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
 }
 
 #[test]
+fn an_edit_restarts_a_server_with_a_note_but_does_not_repeat_a_job() {
+    let services = "app: {volumes: [./conf:/c:ro], depends_on: {job: {condition: service_completed_successfully}}}
+        job: {volumes: [./conf:/c:ro]}";
+    let mut world = World::elsewhere();
+    world.up(services);
+    world.disk.version += 1;
+    world.intent.selected = Some(Names::new());
+    let stack = world.read(services);
+    let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+    let restarts = Plan::new(input, &Deployment::new(input)).unwrap().describe_restarts();
+    assert_eq!(restarts, ["Restarting service shop_app for the edits of ./conf"]);
+}
+
+#[test]
 fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
     let services = "app: {secrets: [token]}";
     let edited = |world: &World| {
