@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::ServiceSpec;
-use shoal_collections::SortedSet;
+use shoal_collections::SortedMap;
 use shoal_compose::{DataSource, Stack};
 
 use crate::directory::{Directory, normalize};
@@ -94,15 +94,15 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
     edited
 }
 
-/// Returns the declared secrets and configs whose data the command must not change.
+/// Returns the declared secrets and configs whose data the command must not change, each with a service that uses it.
 ///
 /// In Compose, each container has the data that its own files named. Here, a name has one current version, which a service
 /// gets with its next edit. A test's password must not reach production that way. `prunes` says that the release removes
 /// the services that are not in the files.
 #[must_use]
-pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedSet<SecretName> {
+pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName, &ServiceSpec> {
     let Input { stack, intent, swarm, .. } = input;
-    let mut protected = SortedSet::new();
+    let mut protected = SortedMap::new();
     if intent.meaning == Meaning::Swarm {
         return protected;
     }
@@ -123,7 +123,7 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedSet<SecretName
                 is_redefined || has_same_file || recorded.is_none()
             };
             if !may_change {
-                protected.insert(name);
+                protected.insert(name, deployed);
             }
         }
     }

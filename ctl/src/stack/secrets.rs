@@ -1,7 +1,7 @@
 //! Sends the edits of a project's secrets and configs, and guards those that other files have deployed.
 
-use shoal_api::types::{ReleaseOptions, ReleaseRequest, Revision, SecretSpec};
-use shoal_collections::SortedSet;
+use shoal_api::types::{ReleaseOptions, ReleaseRequest, ReleaseService, Revision, SecretSpec, ServiceSpec};
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_plan::{EditedSecret, SecretName};
 
 use super::release::revisions_path;
@@ -40,7 +40,7 @@ pub(super) async fn check_unchanged(
     client: &Client,
     stack: &str,
     request: &ReleaseRequest,
-    protected: &SortedSet<SecretName>,
+    protected: &SortedMap<SecretName, &ServiceSpec>,
 ) -> Result<(), Error> {
     let mut preview = ReleaseRequest {
         options: ReleaseOptions { dry_run: true, ..ReleaseOptions::default() },
@@ -48,11 +48,14 @@ pub(super) async fn check_unchanged(
         configs: request.configs.clone(),
         ..ReleaseRequest::default()
     };
-    preview.secrets.retain(|spec| protected.contains(&SecretName::Secret(spec.name.clone())));
-    preview.configs.retain(|spec| protected.contains(&SecretName::Config(spec.name.clone())));
+    preview.secrets.retain(|spec| protected.contains_key(&SecretName::Secret(spec.name.clone())));
+    preview.configs.retain(|spec| protected.contains_key(&SecretName::Config(spec.name.clone())));
+    let Some(user) = protected.values().next() else { return Ok(()) };
     if preview.secrets.is_empty() && preview.configs.is_empty() {
         return Ok(());
     }
+    // A release needs a service.
+    preview.services.push(ReleaseService { spec: (*user).clone(), ..ReleaseService::default() });
     // Only the managers can compare the contents of secrets.
     let revision: Revision = client.post(revisions_path(stack), "compare the secrets").json(&preview).fetch().await?;
     if revision.actions.is_empty() {

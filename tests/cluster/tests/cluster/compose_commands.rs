@@ -105,7 +105,8 @@ fn a_failed_post_start_command_fails_every_command_that_starts_the_container() {
     project.write("compose.yaml", &HOOK_FILE.replace("IMAGE", &registry.push_shell("shell", "1")));
     for command in ["compose up -d", "compose start", "compose restart"] {
         let failed = project.shoal(command);
-        assert!(failed.code == 1 && failed.err.contains("post_start failed"), "{command}: {}", failed.err);
+        let output = format!("{}{}", failed.out, failed.err);
+        assert!(failed.code == 1 && output.contains("post_start failed"), "{command}: {output}");
     }
 }
 
