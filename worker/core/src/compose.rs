@@ -5,7 +5,7 @@
 
 use shoal_proto::model::{Task, TaskReason, TaskState, TaskStatus};
 
-use crate::hooks::PostStart;
+use crate::hooks::{POST_START_FAILED, PostStart};
 use crate::task::{ContainerPhase, TaskMachine, UNHEALTHY};
 
 /// The new connections that a task may receive.
@@ -56,9 +56,10 @@ impl TaskMachine {
     }
 
     /// Returns why a running container with Compose's life cycle is not ready. There is no reason until its
-    /// `shoal.post-start` has ended, because only then does Compose count it as started.
+    /// `shoal.post-start` has succeeded, because only then does Compose count it as started.
     pub(crate) fn unready_reason(&self) -> Option<TaskReason> {
-        if !self.is_running() || self.post_start != PostStart::Done {
+        let has_failed_hook = self.fail_reason.as_ref().is_some_and(|reason| reason.starts_with(POST_START_FAILED));
+        if !self.is_running() || self.post_start != PostStart::Done || has_failed_hook {
             None
         } else if self.failed_check.is_some() {
             Some(TaskReason::Unhealthy)
