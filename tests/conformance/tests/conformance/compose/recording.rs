@@ -67,6 +67,9 @@ impl Recording {
         for step in steps {
             let before = recorded.last().map(|last| last.after.clone()).unwrap_or_default();
             let output = workspace.run(&step.directory, &step.text());
+            if has_lost_network(&output) {
+                break;
+            }
             let has_succeeded = match &step.command {
                 Command::Local(_) => {
                     output.ok();
@@ -100,4 +103,12 @@ pub(super) fn check_process_ended(step: &Step, before: &Observation, now: &Obser
         (Some(old), Some(new)) if old.pid == new.pid => Err(format!("the process of {name} has not ended")),
         _ => Ok(()),
     }
+}
+
+/// Recognizes a fault of Compose: `down` with other files removes the network of stopped containers, which then cannot
+/// start. Shoal keeps the network, so nothing after that can be compared.
+fn has_lost_network(output: &CommandOutput) -> bool {
+    let is_about_network =
+        |line: &str| line.contains("Error response from daemon: network ") && line.ends_with(" not found");
+    output.code != 0 && output.err.lines().any(is_about_network)
 }
