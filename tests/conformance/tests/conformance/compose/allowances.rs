@@ -6,9 +6,12 @@ use std::path::Path;
 
 use super::advice::from_project;
 use super::engines::Mode;
-use super::observation::Files;
+use super::observation::{Files, Server};
 use super::recording::RecordedStep;
-use super::steps::{Command, Intent, ServiceName};
+use super::steps::{Command, ComposeCommand, Intent, ServiceName};
+
+/// The targets of the anonymous volumes.
+const ANONYMOUS: [&str; 2] = ["/m/anonymous", "/m/image"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Allowance {
@@ -19,6 +22,8 @@ pub(super) enum Allowance {
     /// From elsewhere, the swarm may keep files of a checkout that the user has left, or of a mounted directory that
     /// the user has deleted altogether. It may also keep a file that the user has fetched and then deleted.
     KeptData,
+    /// A dependency that `run` recreates may keep its anonymous volumes, as it does with `up`. Compose gives it empty ones.
+    KeptAnonymous,
 }
 
 pub(super) struct Allowances {
@@ -31,6 +36,10 @@ pub(super) struct Allowances {
     older: BTreeSet<String>,
     /// The contents that each fetched file has had since, by its path in the project.
     fetched: BTreeMap<String, BTreeSet<String>>,
+    /// Each service's container as it last ran.
+    containers: BTreeMap<ServiceName, Server>,
+    /// What was in the anonymous volumes of the containers that `run` has replaced.
+    left_by_run: BTreeSet<String>,
 }
 
 impl Allowances {
@@ -41,6 +50,8 @@ impl Allowances {
             abandoned: BTreeSet::new(),
             older: BTreeSet::new(),
             fetched: BTreeMap::new(),
+            containers: BTreeMap::new(),
+            left_by_run: BTreeSet::new(),
         }
     }
 
@@ -56,6 +67,19 @@ impl Allowances {
             contents.insert(content.clone());
             if !recorded.after.tree.contains_key(path) {
                 self.abandoned.extend(contents.iter().cloned());
+            }
+        }
+    }
+
+    fn note_containers(&mut self, command: &ComposeCommand, servers: &BTreeMap<ServiceName, Server>) {
+        if command.verb == "down" {
+            self.containers.clear();
+        }
+        for (name, server) in servers {
+            let Some(last) = self.containers.insert(name.clone(), server.clone()) else { continue };
+            if matches!(command.intent, Intent::Run { .. }) && last.host_name != server.host_name {
+                let anonymous = last.files.into_iter().filter(|(path, _)| is_anonymous(path));
+                self.left_by_run.extend(anonymous.map(|(_, content)| content));
             }
         }
     }
@@ -81,6 +105,7 @@ impl Allowances {
                 }
             }
             Command::Compose(command) => {
+                self.note_containers(command, servers);
                 if let Intent::Start(selected) = &command.intent
                     && command.has_succeeded(recorded.output.code)
                 {
@@ -101,6 +126,9 @@ impl Allowances {
         let earlier_contents = server.and_then(|name| self.unsent.get(name)?.get(path));
         if earlier_contents.is_some_and(|contents| contents.contains(&shoal.cloned())) {
             return Some(Allowance::UnsentEdit);
+        }
+        if compose.is_none() && is_anonymous(path) && shoal.is_some_and(|content| self.left_by_run.contains(content)) {
+            return Some(Allowance::KeptAnonymous);
         }
         let kept = shoal.filter(|content| self.abandoned.contains(*content))?;
         let is_allowed = match compose {
@@ -123,6 +151,10 @@ impl Allowances {
 
 pub(super) fn differing_paths<'a>(one: &'a Files, other: &'a Files) -> BTreeSet<&'a String> {
     one.keys().chain(other.keys()).filter(|path| one.get(*path) != other.get(*path)).collect()
+}
+
+fn is_anonymous(path: &str) -> bool {
+    ANONYMOUS.iter().any(|target| is_below(path, target))
 }
 
 fn is_below(path: &str, directory: &str) -> bool {
