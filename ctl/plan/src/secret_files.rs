@@ -110,17 +110,19 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName
         let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
         let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
         let is_redefined = is_active && input.is_selected(&deployed.name);
+        let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
         for name in SecretName::used_by(deployed).into_iter().filter(|name| name.source(stack).is_some()) {
             let recorded = name.recorded_file(deployed);
-            let has_same_file =
-                recorded.as_ref().is_some_and(|sent| Some(sent.local_path(input)) == name.declared_file(stack));
-            let is_own_edit = has_same_file && recorded.as_ref().is_some_and(|sent| is_edited(input, sent));
+            let is_own_file = recorded.as_ref().is_some_and(|sent| {
+                sent.is_from_this_checkout(input) && Some(sent.local_path(input)) == name.declared_file(stack)
+            });
+            let is_own_edit = is_own_file && recorded.as_ref().is_some_and(|sent| is_edited(input, sent));
             let may_change = if intent.one_off.is_some() {
                 is_own_edit
             } else if is_orphan {
-                prunes || has_same_file
+                prunes || is_own_file
             } else {
-                is_redefined || has_same_file || recorded.is_none()
+                is_redefined || is_own_file || !gets_edits
             };
             if !may_change {
                 protected.insert(name, deployed);

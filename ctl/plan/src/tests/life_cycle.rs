@@ -171,6 +171,13 @@ fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
     assert!(!is_protected(&world, "check: {secrets: [token]}", "test.txt", true));
     assert!(!is_protected(&world, "check: {secrets: [token]}", "app.conf", false));
 
+    world.intent.selected = Some(Names::from_iter(["shop_check".to_owned()]));
+    let both = "app: {secrets: [token]}\ncheck: {secrets: [token]}";
+    assert!(!is_protected(&world, both, "app.conf", false));
+    world.directory = "/p/shop/conf";
+    assert!(is_protected(&world, both, "conf/app.conf", false));
+    world.directory = "/p/shop";
+
     world.intent.one_off = Some("shop_app-run-1".to_owned());
     world.disk.version += 1;
     assert!(is_protected(&world, "app: {secrets: [token]}", "test.txt", false));
