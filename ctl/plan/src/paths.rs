@@ -124,6 +124,7 @@ impl Decider<'_> {
             };
         }
         if let Some(copy) = copy {
+            self.check_is_only_copy(path, &copy)?;
             return Ok(Storage::Copy(copy));
         }
         match path.ancestors().find_map(|parent| self.decisions.get_key_value(parent)) {
@@ -195,6 +196,28 @@ impl Decider<'_> {
 
     fn written_bind(&self, path: &Path) -> Option<Holder<'_>> {
         self.held.holder(&self.directory, path, |place, bind| bind.is_writable && overlap(place, &bind.path))
+    }
+
+    /// A client from before format version 17 does not know the stack's copy, and makes another volume for the path.
+    fn check_is_only_copy(&self, path: &Path, copy: &CopyVolume) -> Result<(), Refusal> {
+        let is_written_in = |other: &CopyVolume| {
+            let mounted = other.record(self.input.swarm).and_then(|record| record.paths.get(&other.key(path)));
+            other != copy && mounted.is_some_and(|mounted| mounted.is_written)
+        };
+        let mut candidates = path.ancestors().map(|root| CopyVolume::new(&self.directory, root));
+        match candidates.find(is_written_in) {
+            Some(other) if copy.is_old() => Err(Refusal::new(
+                format!(
+                    "{} has data in the volume {}, and in {}, which an older client has made",
+                    self.directory.relative(path).display(),
+                    other.name,
+                    copy.name
+                ),
+                "run `shoal compose down`, and on their node, save what you need of one volume and delete it with \
+                 `shoal volume rm`; the first may hold other paths too",
+            )),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Finds the innermost volume that has data for the path.

@@ -280,3 +280,14 @@ fn a_reader_of_the_socket_runs_with_the_whole_project() {
     world.up(services);
     assert!(!has_home(world.spec("web")) && world.says("and shop_web, shop_agent may run on others"));
 }
+
+#[test]
+fn a_second_volume_that_an_old_client_has_made_for_a_path_is_refused() {
+    let services = "db: {volumes: [./data:/d]}";
+    let mut world = World::elsewhere();
+    world.up(services);
+    let directory = Directory::of(&world.read(services));
+    let [_, old, _] = CopyVolume::named_after(&directory, "/p/shop/data".as_ref());
+    world.add_volume(&old.name);
+    assert!(world.up(services).ends_with("which an older client has made"));
+}
