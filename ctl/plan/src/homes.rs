@@ -38,6 +38,8 @@ pub(crate) struct BoundPaths<'a> {
     pub(crate) project_node: Option<String>,
     /// Where its new host paths were found.
     pub(crate) host_paths: Option<&'a Location>,
+    /// No node has one of them, so its home must create it.
+    pub(crate) lacks_host_path: bool,
     /// The binds of earlier releases.
     pub(crate) held: &'a HeldBinds,
 }
@@ -45,7 +47,10 @@ pub(crate) struct BoundPaths<'a> {
 /// Gives the service a home if it needs one. `spec` has its final mounts. Returns a warning if it cannot have one.
 pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, bound: BoundPaths<'_>) -> Option<String> {
     let node_of_paths = bound.project_node.or_else(|| record_host_paths(spec, input, bound.host_paths));
-    let needs_host = node_of_paths.is_some() || uses_host(spec, input) || mounts_earlier_data(spec, bound.held);
+    let needs_host = node_of_paths.is_some()
+        || bound.lacks_host_path
+        || uses_host(spec, input)
+        || mounts_earlier_data(spec, bound.held);
     let needs_home = needs_host || mounts(spec).any(is_shared_volume) || shares_namespace(spec, input.stack);
     let is_undecided = !spec.labels.contains_key(HOME);
     if needs_home && is_undecided {

@@ -8,6 +8,7 @@ use shoal_syntax::label::HOST_PATHS;
 
 use crate::facts::{Disk, Found, Input};
 use crate::held_binds::HeldBinds;
+use crate::intent::{Meaning, Names};
 use crate::refusal::Refusal;
 use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
 use crate::uses::Uses;
@@ -101,6 +102,16 @@ pub(crate) fn locate(
         }
     }
     if refusals.is_empty() { Ok(locations) } else { Err(refusals) }
+}
+
+/// Returns the services that mount a path which no node has. Compose creates it, so they need a node for it.
+pub(crate) fn lacking_services(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> Names {
+    let answers = &input.swarm.host_paths;
+    let have_all_answered = !answers.is_empty() && answers.iter().all(|node| node.error.is_empty());
+    if input.intent.meaning == Meaning::Swarm || !have_all_answered {
+        return Names::new();
+    }
+    mounts.iter().filter(|mount| mount.holders(answers).is_empty()).map(|mount| mount.spec.name.clone()).collect()
 }
 
 /// Fails for each path in which the stack has written data on the client's node, and that is gone.

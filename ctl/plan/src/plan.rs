@@ -13,7 +13,7 @@ use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::{self, BoundPaths, SocketGroup};
 use crate::host_paths::{self, Location};
-use crate::intent::Meaning;
+use crate::intent::{Meaning, Names};
 use crate::life_cycle::{self, ContainerIdentity};
 use crate::mounts::Mounter;
 use crate::notes::{self, WARNING};
@@ -74,6 +74,8 @@ pub struct Plan<'a> {
     decisions: Decisions,
     /// By service.
     host_paths: SortedMap<String, Location>,
+    /// The services that mount a host path which no node has.
+    lacking_host_path: Names,
     socket_group: SocketGroup,
 }
 
@@ -86,12 +88,15 @@ impl<'a> Plan<'a> {
         let uses = Uses::collect(input, &held, refreshed);
         held.find_earlier_directory(&Directory::of(input.stack), &uses.paths(), &uses.host_paths);
         let decisions = paths::decide(input, &uses, &held)?;
-        let host_paths = host_paths::locate(input, &host_paths::new_host_paths(input, &uses, &held))?;
+        let new_host_paths = host_paths::new_host_paths(input, &uses, &held);
+        let host_paths = host_paths::locate(input, &new_host_paths)?;
+        let lacking_host_path = host_paths::lacking_services(input, &new_host_paths);
         let transfers = Transfers::new(input, &uses, &decisions);
         let mut refusals = host_paths::check_present(input, &uses, &held);
         refusals.extend(one_off::check_dependencies(input, &uses, &decisions));
         let socket_group = SocketGroup::new(input);
-        let plan = Self { transfers, input, refreshed, held, uses, decisions, host_paths, socket_group };
+        let plan =
+            Self { transfers, input, refreshed, held, uses, decisions, host_paths, lacking_host_path, socket_group };
         refusals.extend(plan.check_copies_are_reachable());
         let copies = existing_copies(input, &plan.uses);
         let new_written = plan.new_paths().filter(|path| plan.uses.is_written(path));
@@ -281,8 +286,12 @@ impl<'a> Plan<'a> {
             sent_label::set_labels(spec, input, &sent);
         }
         self.socket_group.set_labels(spec);
-        let bound =
-            BoundPaths { project_node: mounted.node, host_paths: self.host_paths.get(&spec.name), held: &self.held };
+        let bound = BoundPaths {
+            project_node: mounted.node,
+            host_paths: self.host_paths.get(&spec.name),
+            lacks_host_path: self.lacking_host_path.contains(&spec.name),
+            held: &self.held,
+        };
         notes.extend(homes::set_labels(spec, input, bound));
         mounter.allow_creation(spec, &self.held);
     }
@@ -313,7 +322,8 @@ impl<'a> Plan<'a> {
         }
         // A path that another service has begun to write to now ties this one to a node.
         if mounted.immutable.len() < service.sent.len() {
-            let bound = BoundPaths { project_node: mounted.node, host_paths: None, held: &self.held };
+            let bound =
+                BoundPaths { project_node: mounted.node, host_paths: None, lacks_host_path: false, held: &self.held };
             notes.extend(homes::set_labels(&mut spec, self.input, bound));
             mounter.allow_creation(&mut spec, &self.held);
         }
