@@ -43,6 +43,17 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
             let replicas = spec.mode.replicated_job.and_then(|job| job.total_completions);
             spec.mode = ServiceMode { replicated: Some(ReplicatedService { replicas }), ..ServiceMode::default() };
         }
+        // The service that waits for it to complete may be in a profile that is not active this time.
+        if let Some(deployed) = known.service(&spec.name).map(|known| &known.spec)
+            && deployed.mode.replicated_job.is_some()
+            && spec.mode.replicated.is_some()
+            && stack.dialect == Dialect::Project
+            && !stack.inactive_services.is_empty()
+        {
+            spec.mode = deployed.mode.clone();
+            spec.update_config.clone_from(&deployed.update_config);
+            spec.rollback_config.clone_from(&deployed.rollback_config);
+        }
         let mut pre_start = service.pre_start.clone();
         for step in &mut pre_start {
             step.env = with_values(&step.env, &stack.variables);
