@@ -139,13 +139,16 @@ impl Settings {
         let networks = &spec.task_template.networks;
         let is_setting = |key: &&String| key.starts_with(PREFIX) && !key.starts_with("shoal.compose.");
         let labels: Vec<_> = container.labels.iter().filter(|(key, _)| is_setting(key)).collect();
-        let ContainerSpec { hosts, read_only, capability_add, capability_drop, sysctls, hostname, .. } = &container;
+        let ContainerSpec {
+            hosts, read_only, capability_add, capability_drop, sysctls, hostname, groups, ulimits, ..
+        } = &container;
         Self {
             mounts: container.mounts.iter().filter(|mount| !is_anonymous(mount)).map(describe).collect(),
             files: secrets.chain(configs).map(|file| format!("{file:?}")).collect(),
             networks: networks.iter().filter_map(|it| find_network(&it.target)).map(|it| it.name.clone()).collect(),
             others: format!(
-                "{} {labels:?} {hosts:?} {read_only} {capability_add:?} {capability_drop:?} {sysctls:?} {hostname}",
+                "{} {labels:?} {hosts:?} {read_only} {capability_add:?} {capability_drop:?} {sysctls:?} {hostname} \
+                 {groups:?} {ulimits:?}",
                 networks.len()
             ),
         }
