@@ -101,8 +101,8 @@ impl Preparation<'_> {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
         }
         // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
-        let sends_in_passing = intent.one_off.is_some() || !intent.started.is_empty();
-        if sends_in_passing && !is_dry_run {
+        let sends_in_passing = (intent.one_off.is_some() || !intent.started.is_empty()) && !is_dry_run;
+        if sends_in_passing {
             plan.describe_restarts().iter().for_each(|line| note(line));
         }
         sender.send_edits(edits, quiet && !sends_in_passing).await

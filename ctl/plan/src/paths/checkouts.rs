@@ -77,7 +77,7 @@ fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
     Refusal::new(
         format!("stack {stack} keeps its data in {earlier}, but this checkout would mount {}", path.display()),
         format!(
-            "to go on with {earlier}, run the command in that checkout; to use this one's from now on, stop the stack, \
+            "to go on with {earlier}, run the command in that checkout; to use this one's from now on, run `shoal compose down`, \
              copy the data if you need it, and add --use-checkout"
         ),
     )
