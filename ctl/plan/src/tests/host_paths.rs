@@ -4,6 +4,7 @@ use shoal_api::types::{HostPath, NodeHostPaths};
 use shoal_syntax::label::{HOME, HOME_PATHS_ON};
 
 use super::fake::World;
+use crate::spec::binds;
 
 const DB: &str = "db: {volumes: [/srv/db:/d]}";
 
@@ -93,4 +94,15 @@ fn a_path_that_was_found_is_not_taken_for_another_checkouts() {
     world.up(DB);
     assert_eq!(world.request, first);
     assert_eq!(world.up("db: {volumes: [./db:/d]}"), "shop_files-project:files/db");
+}
+
+#[test]
+fn a_read_only_path_that_no_node_has_is_created_on_a_home() {
+    let mut world = with_answers(World::elsewhere(), ["-", "-"]);
+    for _ in 0..2 {
+        world.up("db: {volumes: [/srv/db:/d:ro]}");
+        let spec = world.spec("db");
+        assert_eq!(spec.labels[HOME], "true");
+        assert!(binds(spec).all(|mount| mount.bind_options.as_ref().unwrap().create_mountpoint));
+    }
 }
