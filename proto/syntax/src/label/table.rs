@@ -299,8 +299,8 @@ table! {
     PRE_START = "shoal.pre-start", [Service], Shoal, Allowed, 1/1, Text("a digest");
     /// On a node that `node reboot` has yet to finish.
     REBOOT_FROM = "shoal.reboot-from", [Node], Shoal, Refused, 1/1, Text("its boot ID before the reboot");
-    /// On a service to which `shoal compose` has sent files: the project's path for each mount that is an immutable copy.
-    SENT_PATHS = "shoal.sent-paths", [Service], Shoal, Allowed, 1/1, Text("a JSON object, by target");
+    /// On a service to which `shoal compose` has sent files: the path of each immutable copy, secret and config.
+    SENT_PATHS = "shoal.sent-paths", [Service], Shoal, Allowed, 1/1, Text("a JSON object");
     /// On a service that `migrate` has moved: the nodes that have its data.
     SLOTS_ON = "shoal.slots-on", [Service], Shoal, Allowed, 16/1, List("`SLOT=NODE_ID`");
     /// On a node that `swarm create` or `node add` has set up.
