@@ -17,6 +17,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 const HOSTS: usize = 3;
 const FIRST_VERSION_WITH_VOLUME_RECORDS: u32 = 6;
 const FIRST_VERSION_WITH_COPIES: u32 = 9;
+const FIRST_VERSION_WITH_BACKUP_KINDS: u32 = 12;
 /// Numbers its output until `/stop` exists, then exits with code 7.
 const COUNTER: &str = "i=0; until [ -e /stop ]; do i=$((i+1)); printf 'line '; usleep 5000; echo $i; done; exit 7";
 /// Reads the secret, the config and the volume, and calls a service over the encrypted network.
@@ -58,7 +59,7 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
         assert_output_and_exit_code_are_complete(host);
     }
     if has_copies {
-        assert_copies_continue(&swarm);
+        assert_copies_continue(&swarm, old_version);
     }
     assert_volumes_are_recorded(&swarm);
     // A swarm that already has records does not record the volume of a standalone container.
@@ -115,12 +116,13 @@ fn protect_a_volume(swarm: &Swarm, shell: &str) {
 }
 
 /// The standby copy and the series of backups accept the volume with the identity that it has now.
-fn assert_copies_continue(swarm: &Swarm) {
+fn assert_copies_continue(swarm: &Swarm, old_version: u32) {
     let manager = &swarm.hosts[0];
     manager.wait_fresh_standby("protected.1");
     let created = manager.shoal_line("backup create protected");
     assert_eq!((created.code, created.err.as_str()), (0, ""));
-    assert_eq!(manager.shoal_line("backup ls protected --format ={{.Kind}}").ok(), "=\n=manual");
+    let old_kind = if old_version >= FIRST_VERSION_WITH_BACKUP_KINDS { "manual" } else { "" };
+    assert_eq!(manager.shoal_line("backup ls protected --format ={{.Kind}}").ok(), format!("={old_kind}\n=manual"));
     assert!(manager.shoal_line("service failover protected").ok().contains("with all writes"));
 }
 
