@@ -14,6 +14,7 @@ pub(crate) mod identity;
 pub(crate) mod protected;
 pub(crate) mod records;
 pub(crate) mod reports;
+pub(crate) mod returning;
 pub(crate) mod slot_set;
 pub(crate) mod upgrade;
 pub(crate) mod waiting;

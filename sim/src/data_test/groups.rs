@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ANONYMOUS, Availability, ControlErrorKind, ControlReply, ControlRequest, DEPENDS_ON, HOME, HOME_PATHS_ON,
-    HOME_PREFER, MountKind, MovePhase, NAMESPACES, OneOff, ReleaseTarget, Rollback, ServiceMode, ServiceSpec,
-    StackSpecs, TaskReason, UpdateOrder, WAIT_FOR_VOLUMES,
+    ANONYMOUS, Availability, BindOptions, ControlErrorKind, ControlReply, ControlRequest, DEPENDS_ON, HOME,
+    HOME_PATHS_ON, HOME_PREFER, MountKind, MovePhase, NAMESPACES, OneOff, ReleaseTarget, Rollback, ServiceMode,
+    ServiceSpec, StackSpecs, TaskReason, UpdateOrder, WAIT_FOR_VOLUMES,
 };
 
 use super::group_moves::{make_movable, move_or_fail_over};
@@ -160,6 +160,37 @@ fn a_project_from_before_homes_keeps_its_node_also_after_a_rollback_and_a_rename
     it.down();
     it.up(&[labelled(member("third", &["/srv/db"]), HOME_PREFER, &elsewhere)]);
     assert_eq!(it.hosts(), [3]);
+}
+
+#[test]
+fn a_rollback_to_another_directory_warns_and_does_not_create_it() {
+    let db_in = |directory: &str| {
+        let mut db = member("db", &["/srv/db"]);
+        let options = BindOptions { create_source: true, ..BindOptions::default() };
+        db.task.container.mounts[0].kind = MountKind::Bind { source: directory.to_owned(), options };
+        db
+    };
+    let creates_source = |it: &Project| {
+        let db = it.swarm.tables().unwrap().service_named("s_db").unwrap();
+        matches!(&db.spec.task.container.mounts[0].kind, MountKind::Bind { options, .. } if options.create_source)
+    };
+    let mut it = Project::new(4);
+    it.up(&[db_in("/srv/old/data")]);
+    it.up(&[changed(db_in("/srv/old/data"))]);
+    assert_eq!(it.send(ReleaseTarget::Revision(None)).unwrap().warnings, [] as [&str; 0]);
+    it.finish();
+    assert!(creates_source(&it));
+
+    it.up(&[db_in("/srv/new/data")]);
+    for (earlier, left) in [("/srv/old/data", "/srv/new/data"), ("/srv/new/data", "/srv/old/data")] {
+        let warnings = it.send(ReleaseTarget::Revision(None)).unwrap().warnings.concat();
+        assert!(
+            warnings.contains(&format!("{earlier} again, which lacks what it has written to {left}")),
+            "{warnings}"
+        );
+        it.finish();
+        assert!(!creates_source(&it));
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::random::Random;
 use crate::rotation::note_returning_secrets;
 use crate::store::{PendingState, Tables};
 use crate::volumes::protected::task_lease;
-use crate::volumes::{anonymous, changes};
+use crate::volumes::{changes, returning};
 
 /// Applies steps in order, all in the open log entry.
 pub(crate) fn execute_all(pending: &mut PendingState, random: &mut Random, steps: Vec<Step>) {
@@ -144,7 +144,7 @@ fn roll_back(pending: &mut PendingState, service: ServiceId, mut status: UpdateS
 fn restore_previous_spec(service: &mut Service, status: UpdateStatus, new_version: Version) {
     if let (Some(previous), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
         let mut spec = (*previous).clone();
-        anonymous::keep_volumes(&service.spec, &mut spec);
+        returning::keep_data(&service.spec, &mut spec);
         // Tasks that have a version are taken to have its spec.
         service.spec_version = if spec.task == previous.task { version } else { new_version };
         let abandoned_image = std::mem::replace(&mut service.spec, spec).task.container.image;

@@ -22,6 +22,7 @@ use crate::rotation::{canary_warning, returning_secrets};
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
 use crate::volumes::reports::ReportedVolumes;
+use crate::volumes::returning::rollback_warnings;
 
 /// Validates a release, stores it and takes its first steps. A repeated request gets the stored revision.
 pub(crate) fn release(
@@ -168,7 +169,8 @@ fn is_first(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> bool {
     })
 }
 
-/// Also warns of the rotated secrets that the revision brings back, or that its canaries or its revert would.
+/// Also warns of the rotated secrets that the revision brings back, or that its canaries or its revert would, and of the
+/// directories that a rollback leaves.
 fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> RevisionView {
     let view = view::of(tables, revision);
     let entries = || view.entries.iter().map(|(entry, _)| entry);
@@ -183,12 +185,15 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
             warnings
                 .push(format!("If this release fails, its revert restores {secrets}; --keep-secrets prevents that."));
         }
-    } else if !revision.policy.keeps_secrets
-        && let Some(secrets) = returning_secrets(tables, changes())
-    {
-        warnings.push(format!(
-            "WARNING: this rollback restores {secrets}; `shoal stack rollback --keep-secrets` keeps the current secrets"
-        ));
+    } else {
+        warnings.extend(changes().filter_map(|(before, after)| Some(rollback_warnings(before?, after))).flatten());
+        if !revision.policy.keeps_secrets
+            && let Some(secrets) = returning_secrets(tables, changes())
+        {
+            warnings.push(format!(
+                "WARNING: this rollback restores {secrets}; `shoal stack rollback --keep-secrets` keeps the current secrets"
+            ));
+        }
     }
     RevisionView { actions, warnings, ..view }
 }

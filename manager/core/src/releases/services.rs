@@ -20,7 +20,7 @@ use crate::reconcile::update::IN_PROGRESS;
 use crate::reconcile::{execute_all, scale};
 use crate::rotation::{rollback_spec, skips_canary};
 use crate::store::{PendingState, Tables};
-use crate::volumes::{advice, anonymous};
+use crate::volumes::{advice, returning};
 
 /// Replaces network names with IDs, which stay correct if a name is later reused by another network.
 pub(super) fn resolve_network_names(tables: &Tables, spec: &mut ServiceSpec) {
@@ -78,7 +78,7 @@ pub(super) fn update_service(
     let mut resolved = spec.clone();
     scale::keep_replicas(&stored, &mut resolved);
     if kind == UpdateKind::Back {
-        anonymous::keep_volumes(&stored.spec, &mut resolved);
+        returning::keep_data(&stored.spec, &mut resolved);
     }
     resolve_network_names(pending_state.tables(), &mut resolved);
     preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
@@ -282,7 +282,7 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     };
-    anonymous::keep_volumes(&service.spec, &mut spec);
+    returning::keep_data(&service.spec, &mut spec);
     // The update may have been the one that started the service again.
     if spec.is_stopped() {
         copy_stopped(&service.spec, &mut spec);

@@ -1,0 +1,70 @@
+//! Protects a service's data when a rollback or a revert returns it to an earlier spec.
+//!
+//! The earlier spec may name another host directory, such as that of the checkout from which the stack was released
+//! before. That is what a user wants who has just chosen the wrong one, so it is allowed. But the user is told, and the
+//! service does not start on an empty directory if the earlier one has been moved away.
+
+use std::path::Path;
+
+use shoal_collections::SortedSet;
+use shoal_proto::model::{Mount, MountKind, ServiceSpec};
+
+use super::anonymous;
+use crate::store::mounts::data_paths;
+
+/// A host directory that the earlier spec mounts in place of one that the service writes to now.
+struct Switch<'a> {
+    current: &'a str,
+    earlier: &'a str,
+}
+
+/// Adapts the `earlier` spec, to which a service returns.
+pub(crate) fn keep_data(current: &ServiceSpec, earlier: &mut ServiceSpec) {
+    anonymous::keep_volumes(current, earlier);
+    let had_data: SortedSet<String> = switches(current, earlier).iter().map(|it| it.earlier.to_owned()).collect();
+    for mount in &mut earlier.task.container.mounts {
+        if let MountKind::Bind { source, options } = &mut mount.kind
+            && had_data.contains(source)
+        {
+            options.create_source = false;
+        }
+    }
+}
+
+/// Returns a warning for each host directory that a rollback leaves for another.
+pub(crate) fn rollback_warnings(current: &ServiceSpec, earlier: &ServiceSpec) -> Vec<String> {
+    let name = &current.name;
+    let stack = current.stack().unwrap_or_default();
+    let describe = |Switch { current, earlier }| {
+        format!(
+            "WARNING: this rollback gives {name} the directory {earlier} again, which lacks what it has written to \
+             {current}; to return to that one, run `shoal stack rollback {stack}` once more"
+        )
+    };
+    switches(current, earlier).into_iter().map(describe).collect()
+}
+
+/// Without a home, each node has its own directories, and may well have to create them.
+fn switches<'a>(current: &'a ServiceSpec, earlier: &'a ServiceSpec) -> Vec<Switch<'a>> {
+    let mut switches = Vec::new();
+    if !earlier.has_home() {
+        return switches;
+    }
+    for (target, written) in data_mounts(current) {
+        for (earlier_target, source) in data_mounts(earlier) {
+            if earlier_target == target && Path::new(source) != Path::new(written) {
+                switches.push(Switch { current: written, earlier: source });
+            }
+        }
+    }
+    switches
+}
+
+/// Returns the target and the source of each bind mount in which the tasks may keep data.
+fn data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Path, &str)> {
+    spec.task.container.mounts.iter().filter_map(|Mount { kind, target, .. }| {
+        let MountKind::Bind { source, .. } = kind else { return None };
+        let has_data = data_paths(&spec.task).any(|path| path == source);
+        has_data.then_some((Path::new(target), source.as_str()))
+    })
+}
