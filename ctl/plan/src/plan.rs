@@ -21,7 +21,7 @@ use crate::other_stacks::{self, OtherCopy};
 use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::refusal::Refusal;
 use crate::sent_paths::{self, Deployment, Refreshed, Unsent};
-use crate::spec::{mounts, volume_label};
+use crate::spec::{has_home, mounts, volume_label};
 use crate::transfers::{Images, Transfers, is_needed};
 use crate::uses::Uses;
 use crate::{anonymous, moved_paths, one_off, secret_files, sent_label};
@@ -326,6 +326,14 @@ impl<'a> Plan<'a> {
                 BoundPaths { project_node: mounted.node, host_paths: None, lacks_host_path: false, held: &self.held };
             notes.extend(homes::set_labels(&mut spec, self.input, bound));
             mounter.allow_creation(&mut spec, &self.held);
+            let gets_home = has_home(&spec) && !has_home(&service.spec);
+            if gets_home && self.input.swarm.nodes.len() > 1 {
+                notes.push(format!(
+                    "{WARNING}{} now shares a path with a service that writes to it; if it must change nodes for that, \
+                     its files outside volumes stay behind",
+                    spec.name
+                ));
+            }
         }
         spec
     }

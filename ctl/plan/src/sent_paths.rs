@@ -29,6 +29,19 @@ impl Refreshed {
     pub(crate) fn binds(&self) -> impl Iterator<Item = &Mount> {
         spec::binds(&self.spec).filter(|mount| self.sent.contains_key(&mount.target))
     }
+
+    /// Returns whether the service was released with a read-only mount of the path at the target.
+    pub(crate) fn is_read_only(&self, input: Input<'_>, target: &str, path: &Path) -> bool {
+        let has_copy = self.sent.get(target).is_some_and(|sent| sent.local_path(input) == path);
+        // A writable file is an immutable copy too if its services cannot share a volume.
+        let writable_name = Directory::of(input.stack).inline_name(path, true);
+        let deployed = input.swarm.deployed(&self.spec.name).and_then(container);
+        let was_writable = deployed.is_some_and(|container| {
+            container.configs.iter().any(|config| config.config_name == writable_name)
+                || container.secrets.iter().any(|secret| secret.secret_name == writable_name)
+        });
+        has_copy && !was_writable
+    }
 }
 
 /// The deployed services that get this checkout's edits without being redefined. A [`crate::Plan`] borrows it.

@@ -129,16 +129,28 @@ impl<'a> Uses<'a> {
 }
 
 fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a [Refreshed]) -> Vec<Candidate<'a>> {
+    // A mount that the files have made writable is not, until its service is released. Moving the path to a volume
+    // before that could move the service away from its container's files.
+    let stays_read_only = |service: &str, target: &str, source: &Path| {
+        refreshed.iter().any(|it| it.spec.name == service && it.is_read_only(input, target, &normalize(source)))
+    };
     let mut found = Vec::new();
     for spec in defined {
         let is_released = input.is_selected(&spec.name) && !keeps_definition(input, &spec.name);
-        found.extend(binds(spec).map(|mount| Candidate::of(mount, spec, is_released)));
+        for mount in binds(spec) {
+            if is_released || !stays_read_only(&spec.name, &mount.target, Path::new(&mount.source)) {
+                found.push(Candidate::of(mount, spec, is_released));
+            }
+        }
     }
     for service in refreshed {
         found.extend(service.binds().map(|mount| Candidate::of(mount, &service.spec, true)));
     }
     let is_active = |service: &str| defined.iter().any(|spec| spec.name == service);
     for bind in input.stack.binds.iter().filter(|bind| !is_active(&bind.service)) {
+        if stays_read_only(&bind.service, &bind.target, &bind.source) {
+            continue;
+        }
         found.push(Candidate {
             source: &bind.source,
             is_writable: bind.is_writable,
