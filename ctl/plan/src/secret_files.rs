@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::ServiceSpec;
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::{DataSource, Stack};
 
 use crate::directory::{Directory, normalize};
@@ -59,6 +59,13 @@ impl SecretName {
     fn recorded_file(&self, deployed: &ServiceSpec) -> Option<SentPath> {
         read_label(deployed)?.remove(&self.label_key())
     }
+
+    /// Returns the recorded file if it is the one that the command's files name, in the same checkout.
+    fn own_file(&self, input: Input<'_>, deployed: &ServiceSpec) -> Option<SentPath> {
+        let sent = self.recorded_file(deployed)?;
+        let is_declared = Some(sent.local_path(input)) == self.declared_file(input.stack);
+        (is_declared && sent.is_from_this_checkout(input)).then_some(sent)
+    }
 }
 
 /// Returns the entries for a service that the files define.
@@ -96,9 +103,9 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
 
 /// Returns the declared secrets and configs whose data the command must not change, each with a service that uses it.
 ///
-/// In Compose, each container has the data that its own files named. Here, a name has one current version, which a service
-/// gets with its next edit. A test's password must not reach production that way. `prunes` says that the release removes
-/// the services that are not in the files.
+/// In Compose, each container reads the file that it was created with. In a swarm, all services get the latest version
+/// of a secret the next time that they are updated, so a test's password could reach production. `prunes` says that the
+/// release removes the services that are not in the files.
 #[must_use]
 pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName, &ServiceSpec> {
     let Input { stack, intent, swarm, .. } = input;
@@ -112,13 +119,10 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName
         let is_redefined = is_active && input.is_selected(&deployed.name);
         let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
         for name in SecretName::used_by(deployed).into_iter().filter(|name| name.source(stack).is_some()) {
-            let recorded = name.recorded_file(deployed);
-            let is_own_file = recorded.as_ref().is_some_and(|sent| {
-                sent.is_from_this_checkout(input) && Some(sent.local_path(input)) == name.declared_file(stack)
-            });
-            let is_own_edit = is_own_file && recorded.as_ref().is_some_and(|sent| is_edited(input, sent));
+            let own_file = name.own_file(input, deployed);
+            let is_own_file = own_file.is_some();
             let may_change = if intent.one_off.is_some() {
-                is_own_edit
+                own_file.is_some_and(|sent| is_edited(input, &sent))
             } else if is_orphan {
                 prunes || is_own_file
             } else {
@@ -130,6 +134,24 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName
         }
     }
     protected
+}
+
+/// Returns the secrets and configs that a one-off task takes as the swarm has them: those whose files have not changed
+/// since they were sent. The swarm may have a later version, from `secret rotate`.
+#[must_use]
+pub fn unedited_secrets(input: Input<'_>) -> SortedSet<SecretName> {
+    let mut unedited = SortedSet::new();
+    if input.intent.one_off.is_none() {
+        return unedited;
+    }
+    for deployed in input.swarm.deployed_services().map(|service| &service.spec) {
+        for name in SecretName::used_by(deployed) {
+            if name.own_file(input, deployed).is_some_and(|sent| !is_edited(input, &sent)) {
+                unedited.insert(name);
+            }
+        }
+    }
+    unedited
 }
 
 /// Another checkout may have a developer's password. A file that was deleted after its release changes nothing.

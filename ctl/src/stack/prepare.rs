@@ -1,15 +1,16 @@
 //! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
 
-use shoal_api::types::ReleaseRequest;
+use shoal_api::types::{ReleaseOptions, ReleaseRequest};
 use shoal_compose::{Dialect, Stack};
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
-    let_complete, protected_secrets,
+    let_complete, protected_secrets, unedited_secrets,
 };
 
 use super::disk::LocalDisk;
 use super::images::{self, ImageFlags, ImageVolumes};
 use super::members::StackObjects;
+use super::release::revisions_path;
 use super::transfer::Sender;
 use super::{facts, networks, request, secrets, select};
 use crate::error::Error;
@@ -85,6 +86,7 @@ impl Preparation<'_> {
             let others = facts::other_copies(client, &stack.name, swarm).await;
             plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
         }
+        secrets::omit(&mut prepared.request, &unedited_secrets(input));
         secrets::check_unchanged(client, &stack.name, &prepared.request, &protected_secrets(input, self.prune)).await?;
         let volumes = self.pin_images(part, prepared, true).await?;
         if intent.meaning == Meaning::Compose && intent.one_off.is_none() && !is_dry_run {
@@ -99,6 +101,9 @@ impl Preparation<'_> {
         secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
+        }
+        if !is_dry_run && edits.iter().any(|pending| !pending.outcome.edits.is_empty()) {
+            check_release(client, &stack.name, &prepared.request).await?;
         }
         // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
         let sends_in_passing = (intent.one_off.is_some() || !intent.started.is_empty()) && !is_dry_run;
@@ -136,4 +141,14 @@ impl Preparation<'_> {
         self.images.pin_present(self.client, part, known, &mut built).await?;
         self.images.pin(self.client, request, known, built, with_volumes).await
     }
+}
+
+/// Fails if the managers would refuse the release. Running services see edits at once, so this comes before them.
+async fn check_release(client: &Client, stack: &str, request: &ReleaseRequest) -> Result<(), Error> {
+    if request.services.is_empty() {
+        return Ok(());
+    }
+    let options = ReleaseOptions { dry_run: true, compose: true, ..request.options.clone() };
+    let preview = ReleaseRequest { options, ..request.clone() };
+    client.post(revisions_path(stack), "release the stack").json(&preview).done().await
 }

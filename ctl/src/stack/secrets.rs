@@ -35,6 +35,12 @@ pub(super) async fn add_edited(
     Ok(())
 }
 
+/// Removes secrets and configs from the request, so that its services get the versions that the swarm has.
+pub(super) fn omit(request: &mut ReleaseRequest, names: &SortedSet<SecretName>) {
+    request.secrets.retain(|spec| !names.contains(&SecretName::Secret(spec.name.clone())));
+    request.configs.retain(|spec| !names.contains(&SecretName::Config(spec.name.clone())));
+}
+
 /// Fails if the request would change the data of one of the `protected` secrets or configs.
 pub(super) async fn check_unchanged(
     client: &Client,

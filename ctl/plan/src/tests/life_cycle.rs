@@ -117,6 +117,19 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
 }
 
 #[test]
+fn a_mount_that_has_become_writable_moves_nothing_until_a_writer_is_released() {
+    let mut world = World::elsewhere();
+    world.up(APP);
+    world.intent.selected = Some(Names::from_iter(["shop_other".to_owned()]));
+    for app in ["app: {volumes: [./conf:/c]}", "app: {volumes: [./conf:/c], profiles: [extra]}"] {
+        assert_eq!(world.up(&format!("{app}\nother: {{}}")), "; immutable");
+        assert!(!world.says("WARNING"));
+    }
+    world.up(&format!("{APP}\nother: {{volumes: [./conf:/c]}}"));
+    assert!(world.says("shop_app now shares a path"));
+}
+
+#[test]
 fn an_edit_restarts_a_server_with_a_note_but_does_not_repeat_a_job() {
     let services = "app: {volumes: [./conf:/c:ro], depends_on: {job: {condition: service_completed_successfully}}}
         job: {volumes: [./conf:/c:ro]}";
@@ -182,6 +195,25 @@ fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
     world.disk.version += 1;
     assert!(is_protected(&world, "app: {secrets: [token]}", "test.txt", false));
     assert!(!is_protected(&world, "app: {secrets: [token]}", "app.conf", false));
+}
+
+#[test]
+fn a_one_off_task_takes_the_swarms_secret_until_its_file_is_edited() {
+    let services = "app: {secrets: [token]}";
+    let takes_from_swarm = |world: &World, file: &str| {
+        let mut stack = world.read(services);
+        stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
+        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        !unedited_secrets(input).is_empty()
+    };
+    let mut world = World::elsewhere();
+    world.up(services);
+    assert!(!takes_from_swarm(&world, "app.conf"));
+    world.intent.one_off = Some("shop_app-run-1".to_owned());
+    assert!(takes_from_swarm(&world, "app.conf"));
+    assert!(!takes_from_swarm(&world, "test.txt"));
+    world.disk.version += 1;
+    assert!(!takes_from_swarm(&world, "app.conf"));
 }
 
 #[test]
