@@ -36,11 +36,13 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
     if input.intent.meaning == Meaning::Swarm && path.starts_with(&directory.path) {
         return Ok(Some(format!("WARNING: {problem}; stack {} starts with the files here", directory.stack)));
     }
+    // The other project may be in another directory.
+    let fetched = if path.starts_with(&directory.path) { relative } else { path.display().to_string() };
     Err(Refusal::new(
         problem,
         format!(
-            "to bring that data here, run `shoal compose -p {other} fetch {relative}` in its project; to start a separate \
-             copy from the files here, add --use-checkout"
+            "to bring that data here, run `shoal compose -p {other} fetch {fetched}` in the directory of that \
+             project; to start a separate copy from the files here, add --use-checkout"
         ),
     ))
 }

@@ -44,6 +44,7 @@ pub(super) fn replay(engine: &Engine, recording: &Recording) -> Outcome {
         comparison: Comparison::default(),
         observed: Observation::default(),
         refused_projects: BTreeSet::new(),
+        project_directories: BTreeMap::new(),
         directory: String::new(),
         findings: Findings::default(),
         outcome: Outcome::default(),
@@ -69,6 +70,8 @@ struct Replay<'a> {
     observed: Observation,
     /// See [`Refusal::SharedWithOtherProject`].
     refused_projects: BTreeSet<String>,
+    /// Where each project's last command ran.
+    project_directories: BTreeMap<String, String>,
     /// The transcript's working directory.
     directory: String,
     /// Those of the present step.
@@ -87,6 +90,7 @@ impl Replay<'_> {
                 self.allowances.note(recorded);
             }
             Command::Compose(command) => {
+                self.project_directories.insert(command.project.clone(), recorded.step.directory.clone());
                 let Some(output) = self.run_compose(recorded, command) else { return };
                 if recorded.failed_halfway {
                     return;
@@ -170,8 +174,7 @@ impl Replay<'_> {
                 Refusal::Other => return None,
             }
             for remedy in &advice.commands {
-                remedy.split(' ').skip(2).for_each(|path| self.allowances.note_fetch(path));
-                let output = self.run(recorded, remedy);
+                let output = self.follow_advice(recorded, remedy);
                 if output.code != 0 {
                     self.findings.add(Kind::Failure, format!("the advice failed: {}", output.err));
                     return None;
@@ -184,6 +187,23 @@ impl Replay<'_> {
         }
         self.findings.add(Kind::Failure, "the advice does not end the refusals".to_owned());
         None
+    }
+
+    /// Runs a `fetch` or `replace` in the directory of the project that it names, unless that has been moved.
+    fn follow_advice(&mut self, recorded: &RecordedStep, remedy: &str) -> CommandOutput {
+        let root = &self.workspace.root;
+        let mut projects = self.project_directories.iter();
+        let named =
+            projects.find(|(name, directory)| remedy.contains(&format!("-p {name} ")) && root.join(directory).exists());
+        let directory = named.map_or(&recorded.step.directory, |(_, directory)| directory).clone();
+        let prefix = format!("{}/", root.display());
+        for word in remedy.split(' ').skip(2) {
+            match word.strip_prefix(&prefix) {
+                Some(path) => self.allowances.note_fetch(&advice::from_project(&directory, path)),
+                None => self.allowances.note_fetch(word),
+            }
+        }
+        self.run_in(&directory, remedy)
     }
 
     fn is_unchanged(&mut self) -> bool {
@@ -261,10 +281,13 @@ impl Replay<'_> {
     }
 
     fn run(&mut self, recorded: &RecordedStep, text: &str) -> CommandOutput {
-        let directory = &recorded.step.directory;
-        if *directory != self.directory {
+        self.run_in(&recorded.step.directory, text)
+    }
+
+    fn run_in(&mut self, directory: &str, text: &str) -> CommandOutput {
+        if directory != self.directory {
             self.outcome.transcript += &format!("cd $ROOT/{directory}\n");
-            self.directory.clone_from(directory);
+            directory.clone_into(&mut self.directory);
         }
         self.outcome.transcript += &format!("{text}\n");
         self.workspace.run(directory, text)
