@@ -49,9 +49,23 @@ export function button(parent, name) {
   return parent.getByRole('button', { name, exact: true });
 }
 
+/** Runs in a page, and tells a browser that has stopped drawing from a server that has stopped answering. */
+async function diagnose() {
+  const { connection } = await import('/assets/connection.js');
+  const isDrawing = await new Promise((resolve) => {
+    requestAnimationFrame(() => resolve(true));
+    setTimeout(resolve, 5000, false);
+  });
+  return { isDrawing, isHidden: document.hidden, connection, text: document.body.innerText };
+}
+
 /** Waits until the page shows the screen with this title, and nothing on it is still loading. */
 export async function screenLoaded(page, title) {
-  await page.getByRole('heading', { level: 1, name: title, exact: true }).waitFor();
+  try {
+    await page.getByRole('heading', { level: 1, name: title, exact: true }).waitFor();
+  } catch (cause) {
+    throw new Error(`the page does not show ${title}: ${JSON.stringify(await page.evaluate(diagnose))}`, { cause });
+  }
   await page.getByRole('status').filter({ hasText: 'Loading' }).first().waitFor({ state: 'detached' });
 }
 

@@ -435,22 +435,30 @@ describe('the dashboard', () => {
     await sees(page, 'No entries found');
   });
 
-  it('shows each screen at its URL, wide and narrow, without secret values', async () => {
+  it('shows each screen at its URL, without secret values', async () => {
     for (const [path, title, text] of SCREENS) {
-      await page.setViewportSize({ width: 1280, height: 800 });
       await open(path, title);
       await sees(page.getByRole('main'), text);
       assert.deepEqual(await page.getByRole('alert').allTextContents(), [], `${path} shows an error`);
       assert.ok(!(await page.content()).includes(SECRET), `${path} shows a secret`);
-      await page.setViewportSize({ width: 390, height: 800 });
-      assert.ok(
-        (await page.evaluate(() => document.documentElement.scrollWidth)) <= 390,
-        `${path} overflows at 390 px`,
-      );
-      const isCutOff = (tables) => tables.some((table) => table.scrollWidth > table.clientWidth);
-      assert.ok(!(await page.locator('.table').evaluateAll(isCutOff)), `${path} cuts off a table at 390 px`);
     }
-    await page.setViewportSize({ width: 1280, height: 800 });
+  });
+
+  it('fits each screen on a phone', async () => {
+    const { page: phone, faults } = await newPage(browser, dashboard.origin, {
+      viewport: { width: 390, height: 800 },
+      storageState: await page.context().storageState(),
+    });
+    for (const [path, title, text] of SCREENS) {
+      await phone.goto(path);
+      await screenLoaded(phone, title);
+      await phone.getByRole('main').getByText(text).first().waitFor({ state: 'attached' });
+      assert.ok((await phone.evaluate(() => document.documentElement.scrollWidth)) <= 390, `${path} overflows`);
+      const isCutOff = (tables) => tables.some((table) => table.scrollWidth > table.clientWidth);
+      assert.ok(!(await phone.locator('.table').evaluateAll(isCutOff)), `${path} cuts off a table`);
+    }
+    assert.deepEqual(faults, []);
+    await phone.context().close();
   });
 
   it('never receives the value of a secret, a config or an environment variable', () => {
