@@ -51,7 +51,5 @@ pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: 
 
 pub(crate) fn describe_output(relative: &Path) -> String {
     let name = relative.display();
-    format!(
-        "{WARNING}what the command writes to {name} stays in the swarm; `shoal compose fetch {name}` brings it here"
-    )
+    format!("{WARNING}the command writes to the swarm's copy of {name}; `shoal compose fetch {name}` brings it here")
 }

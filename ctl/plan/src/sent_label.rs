@@ -1,4 +1,4 @@
-//! The labels that say which local files a service has copies of, and from which checkout.
+//! Reads and writes the labels `shoal.sent-paths` and `shoal.checkout`, which record the origin of a service's files.
 
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,7 @@ pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, sent: &SentPa
     }
 }
 
-/// Returns what stands for this checkout in labels and records.
+/// Returns the ID of this checkout in labels and records.
 pub(crate) fn checkout(input: Input<'_>) -> String {
     short_digest(&identity(input))
 }

@@ -30,7 +30,7 @@ pub struct SentRecord {
 pub struct MountedPath {
     /// A service could write to it since it was last replaced, so it may differ from every checkout.
     pub is_written: bool,
-    /// The local paths that it stands for, the latest last. Each is a directory's identity, and the rest of the path below
+    /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
     /// that directory.
     pub origins: Vec<String>,
 }
@@ -43,7 +43,7 @@ pub struct FileRecord {
     /// a fresh one, is compared with it. `None` if a service has created the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sent: Option<Version>,
-    /// By checkout: what it has fetched or restored, with its later edits. `None` if it has fetched the file's deletion.
+    /// By checkout: the version that it fetched or restored, with its later edits. `None` if it fetched a deletion.
     #[serde(skip_serializing_if = "SortedMap::is_empty")]
     pub own: SortedMap<String, Option<Version>>,
 }
@@ -61,13 +61,13 @@ pub struct Version {
     pub state: FileState,
     /// The identity of the last checkout that had it.
     pub checkout: String,
-    /// Stands for the local file's size and times. While it is the same, the file need not be read.
+    /// Encodes the local file's inode, size and change time. While it is the same, the file need not be read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stamp: String,
 }
 
 impl Version {
-    /// Stands for a file that may have been sent, with whatever content.
+    /// Returns a placeholder for a file that may have been sent, and whose content is unknown.
     pub(crate) fn unknown() -> Self {
         Self::default()
     }

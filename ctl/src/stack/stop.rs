@@ -56,7 +56,7 @@ pub(super) async fn end_services(
     warn_of_unreachable(client, stack, &services).await
 }
 
-/// A container whose node is cut off goes on running, and writing.
+/// A container on an unreachable node keeps running and writing.
 async fn warn_of_unreachable(client: &Client, stack: &str, services: &[Service]) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
     for service in services {

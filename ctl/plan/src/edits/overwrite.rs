@@ -160,7 +160,7 @@ impl Comparison<'_> {
         }
         for (path, known) in record.files.iter_mut() {
             let is_gone = self.covers(path) && !remote.contains_key(path) && !now.contains_key(path);
-            // What was sent stays on record, so that other checkouts do not send it again.
+            // The record keeps the sent version, so that other checkouts do not send it again.
             if is_gone && known.sent.is_some() {
                 known.own.insert(checkout.clone(), None);
             } else if is_gone {

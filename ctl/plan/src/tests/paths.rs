@@ -263,7 +263,7 @@ fn the_output_of_a_one_off_task_is_reported() {
     let mut world = World::elsewhere();
     world.intent.one_off = Some("shop_db".to_owned());
     world.up(DB);
-    assert!(world.says("what the command writes to ./data stays in the swarm"));
+    assert!(world.says("the command writes to the swarm's copy of ./data"));
 }
 
 #[test]

@@ -193,7 +193,7 @@ fn projects_of_the_last_release_keep_their_records_and_take_edits() {
     site.edit("prometheus/prometheus/prometheus.yml", |text| {
         format!("global: {{external_labels: {{site: edited}}}}\n{text}")
     });
-    // Nothing tells which side has changed a file since that release copied it.
+    // That release kept no record, so Shoal cannot tell which side changed a file.
     site.shoal("prometheus", "compose replace ./prometheus/prometheus.yml");
     site.shoal("gitea", "compose fetch ./gitea/gitea/app.ini");
     site.edit("gitea/gitea/gitea/app.ini", |text| format!("APP_NAME=Edited\n{text}"));

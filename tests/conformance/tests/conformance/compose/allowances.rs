@@ -38,7 +38,7 @@ pub(super) struct Allowances {
     fetched: BTreeMap<String, BTreeSet<String>>,
     /// Each service's container as it last ran.
     containers: BTreeMap<ServiceName, Server>,
-    /// What was in the anonymous volumes of the containers that `run` has replaced.
+    /// The contents of the anonymous volumes of the containers that `run` has replaced.
     left_by_run: BTreeSet<String>,
 }
 
