@@ -3,9 +3,11 @@
 //! The label `shoal.compose.container` identifies a container. It is a digest of the service's definition, and a
 //! generation that rises whenever Compose would recreate the container.
 
-use shoal_api::types::{ReplicatedService, RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskState};
+use shoal_api::types::{
+    ReplicatedService, RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, Task, TaskState,
+};
 use shoal_collections::SortedMap;
-use shoal_compose::{Stack, StackService};
+use shoal_compose::{Dialect, Stack, StackService};
 use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
 
 use crate::anonymous;
@@ -82,11 +84,30 @@ fn is_stopped(spec: &ServiceSpec) -> bool {
     spec.labels.get(STOPPED).is_some_and(|value| value == "true")
 }
 
+/// Keeps the mode of a deployed service, which cannot change, if the files differ only in whether another service waits
+/// for it to complete.
+pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &ServiceSpec, stack: &Stack) {
+    if written.is_implied_job && deployed.mode.replicated.is_some() {
+        let replicas = spec.mode.replicated_job.as_ref().and_then(|job| job.total_completions);
+        spec.mode = ServiceMode { replicated: Some(ReplicatedService { replicas }), ..ServiceMode::default() };
+    }
+    let was_job = deployed.mode.replicated_job.is_some() && spec.mode.replicated.is_some();
+    let may_have_inactive_dependent = stack.dialect == Dialect::Project && !stack.inactive_services.is_empty();
+    if was_job && may_have_inactive_dependent {
+        spec.mode = deployed.mode.clone();
+        spec.update_config.clone_from(&deployed.update_config);
+        spec.rollback_config.clone_from(&deployed.rollback_config);
+        if written.lacks_restart {
+            spec.task_template.restart_policy.clone_from(&deployed.task_template.restart_policy);
+        }
+    }
+}
+
 /// Sets the life cycle of a service of the files. `spec` has its image and variables, but still the files' mounts.
 pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Input<'_>) {
     let deployed = input.swarm.deployed(&spec.name);
     let earlier = deployed.and_then(ContainerIdentity::of);
-    let definition = definition_digest(spec);
+    let definition = definition_digest(spec, written);
     let is_forced = matches!(&input.intent.recreate, Recreate::Forced(names) if names.contains(&spec.name));
     let is_recreated = is_forced || input.intent.renewed.contains(&spec.name);
     let kept = earlier.clone().filter(|earlier| earlier.definition == definition && !is_recreated);
@@ -108,8 +129,12 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
 }
 
 /// Covers all that Compose would recreate the container for. The contents of mounted files are not part of that.
-fn definition_digest(spec: &ServiceSpec) -> String {
+fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     let mut task = spec.task_template.clone();
+    // It then has a policy only while the profile of a service that waits for it is active.
+    if written.lacks_restart {
+        task.restart_policy = None;
+    }
     let mounts = task.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
     for mount in mounts.filter(|mount| is_bind(mount)) {
         mount.source = source_path(mount).display().to_string();

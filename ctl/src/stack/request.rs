@@ -2,11 +2,10 @@
 
 mod environment;
 
-use shoal_api::types::{
-    NetworkResource, ReleaseRequest, ReleaseService, ReplicatedService, Secret, SecretSpec, ServiceMode, ServiceSpec,
-};
+use shoal_api::types::{NetworkResource, ReleaseRequest, ReleaseService, Secret, SecretSpec, ServiceSpec};
 use shoal_collections::SortedMap;
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
+use shoal_plan::keep_mode;
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
@@ -37,22 +36,8 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
         let mut spec = service.spec.clone();
         spec.task_template.container_spec.get_or_insert_default().env =
             environment::of_service(service, stack, &mut reader)?;
-        // The mode of an existing service cannot change.
-        if service.is_implied_job && known.service(&spec.name).is_some_and(|known| known.spec.mode.replicated.is_some())
-        {
-            let replicas = spec.mode.replicated_job.and_then(|job| job.total_completions);
-            spec.mode = ServiceMode { replicated: Some(ReplicatedService { replicas }), ..ServiceMode::default() };
-        }
-        // The service that waits for it to complete may be in a profile that is not active this time.
-        if let Some(deployed) = known.service(&spec.name).map(|known| &known.spec)
-            && deployed.mode.replicated_job.is_some()
-            && spec.mode.replicated.is_some()
-            && stack.dialect == Dialect::Project
-            && !stack.inactive_services.is_empty()
-        {
-            spec.mode = deployed.mode.clone();
-            spec.update_config.clone_from(&deployed.update_config);
-            spec.rollback_config.clone_from(&deployed.rollback_config);
+        if let Some(deployed) = known.service(&spec.name) {
+            keep_mode(&mut spec, service, &deployed.spec, stack);
         }
         let mut pre_start = service.pre_start.clone();
         for step in &mut pre_start {

@@ -101,9 +101,10 @@ impl World {
         let mut document = shoal_compose::parse(&text).unwrap();
         let base = Base { directory: Path::new(self.directory), home: None };
         let binds = shoal_compose::declared_binds(&document, self.name, base);
-        shoal_compose::select_profiles(&mut document, &[]);
+        let inactive = shoal_compose::select_profiles(&mut document, &[]);
+        let inactive_services = inactive.iter().map(|key| shoal_compose::service_name(self.name, key)).collect();
         let context = StackContext { stack: self.name, base, dialect: Dialect::Project, builds: false };
-        Stack { binds, ..shoal_compose::read(document, context).unwrap() }
+        Stack { binds, inactive_services, ..shoal_compose::read(document, context).unwrap() }
     }
 
     /// Releases the services, and describes what each mounts. If the release is refused, returns the problems instead.
@@ -133,8 +134,14 @@ impl World {
             .fills
             .extend(copies.iter().filter(|it| it.needs_fill).map(|it| (it.volume.name.clone(), "fill".to_owned())));
         let selected = stack.services.iter().filter(|service| input.is_selected(&service.spec.name));
-        let services =
-            selected.map(|it| ReleaseService { spec: it.spec.clone(), ..ReleaseService::default() }).collect();
+        let mut services = Vec::new();
+        for written in selected {
+            let mut spec = written.spec.clone();
+            if let Some(deployed) = self.swarm.deployed(&spec.name) {
+                keep_mode(&mut spec, written, deployed, stack);
+            }
+            services.push(ReleaseService { spec, ..ReleaseService::default() });
+        }
         self.request = ReleaseRequest { services, ..ReleaseRequest::default() };
         self.notes.extend(plan.adapt(&mut self.request, &images));
         let directories = plan.transfers.directories.clone();

@@ -53,6 +53,21 @@ fn a_container_is_kept_until_compose_would_recreate_it() {
 }
 
 #[test]
+fn the_profile_of_a_dependent_changes_neither_the_mode_nor_the_container() {
+    let waits = "depends_on: {app: {condition: service_completed_successfully}}";
+    let active = format!("app: {{}}\nweb: {{{waits}}}");
+    let inactive = format!("app: {{}}\nweb: {{{waits}, profiles: [extra]}}");
+    for (first, second) in [(&active, &inactive), (&inactive, &active)] {
+        let mut world = World::on_node();
+        world.up(first);
+        let before = world.spec("app").clone();
+        world.up(second);
+        assert_eq!(world.spec("app").mode, before.mode);
+        assert_eq!(world.spec("app").task_template, before.task_template);
+    }
+}
+
+#[test]
 fn up_leaves_a_container_of_compose_alone_until_it_changes() {
     let mut world = World::on_node();
     world.up(APP);
