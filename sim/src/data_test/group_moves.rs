@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlReply, ControlRequest, FAILOVER_AFTER, HOME_PREFER, MountKind, Move, MovePhase, MoveRequest,
-    NAMESPACES, ProtectionRequest, ReleaseTarget, ServiceMode, ServiceSpec, StackSpecs,
+    ControlError, ControlReply, ControlRequest, FAILOVER_AFTER, HOME_PATHS_ON, HOME_PREFER, MountKind, Move, MovePhase,
+    MoveRequest, NAMESPACES, ProtectionRequest, ReleaseTarget, ServiceMode, ServiceSpec, StackSpecs,
 };
 
 use super::project::{Project, data, labelled, member, specs};
@@ -190,6 +190,22 @@ fn a_group_without_data_moves_and_a_removed_one_stays_together() {
     it.swarm.run_to_phase(MovePhase::Started);
     let node = moves[0].object.target;
     assert!(it.swarm.tables().unwrap().volume_records().all(|record| record.node == node));
+}
+
+#[test]
+fn a_service_that_reads_a_path_of_its_node_moves_only_without_the_label() {
+    let mut it = Project::new(7);
+    let mut services = shop();
+    services[1].task.container.mounts.push(data("/srv/media:ro"));
+    let source = it.swarm.world.hosts[SOURCE.0].node.to_string();
+    services[1].labels.insert(HOME_PATHS_ON.to_owned(), source);
+    it.up_on_source(&services);
+    for request in [move_request("s_db", TARGET), drain_with_volumes(SOURCE)] {
+        assert_has(&it.swarm.request(request).unwrap_err().message, "--label-rm shoal.home.paths-on s_web");
+    }
+    services[1].labels.remove(HOME_PATHS_ON);
+    it.up(&services);
+    it.swarm.request(move_request("s_db", TARGET)).unwrap();
 }
 
 #[test]

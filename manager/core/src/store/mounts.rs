@@ -140,14 +140,19 @@ pub(crate) fn host_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> 
     })
 }
 
-/// Returns the host paths in which tasks may keep data. The managers know a socket or a device only by its name.
-pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+/// Returns the host paths that may hold data. The managers know a socket or a device only by its name.
+pub(crate) fn file_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> {
     let is_runtime = |source: &str| {
         // Desktops mount removable disks in /run/media.
         let is_below = |path: &str| Path::new(source).starts_with(path);
         source.ends_with(".sock") || (RUNTIME_PATHS.into_iter().any(is_below) && !is_below("/run/media"))
     };
-    host_paths(spec).filter(move |path| path.is_writable && !is_runtime(path.source)).map(|path| path.source)
+    host_paths(spec).filter(move |path| !is_runtime(path.source))
+}
+
+/// Returns the host paths in which tasks may keep data.
+pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+    file_paths(spec).filter(|path| path.is_writable).map(|path| path.source)
 }
 
 /// Returns whether the spec writes to a named local volume, or to a host path that may hold data.
