@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::file::truth;
 use super::merge::long_build;
+use super::project::services;
 use super::schema::BUILD;
 use super::scope::Scope;
 use super::{DataSource, decode_at, shape};
@@ -37,6 +38,21 @@ pub struct Build {
     pub secrets: Vec<(String, DataSource)>,
 }
 
+fn image_name(stack: &str, service: &str) -> String {
+    format!("{stack}-{service}").to_lowercase()
+}
+
+/// For a command that builds nothing, gives each service without an `image` the one that an earlier build has left on
+/// the manager.
+pub(super) fn name_built_images(document: &mut Value, stack: &str) {
+    for (name, service) in services(document) {
+        if !service["build"].is_null() && service["image"].is_null() {
+            service["image"] = image_name(stack, name).into();
+            service["pull_policy"] = "never".into();
+        }
+    }
+}
+
 /// Also names the service's image as Compose does, if it has no name.
 pub(super) fn read(
     name: &str,
@@ -52,7 +68,7 @@ pub(super) fn read(
     scope.ignored.borrow_mut().extend(shape::normalize_at(&path, &mut value, &BUILD)?);
     let mut build: Build = decode_at(&path, value.clone())?;
     if service["image"].is_null() {
-        service["image"] = format!("{}-{name}", scope.context.stack).to_lowercase().into();
+        service["image"] = image_name(scope.context.stack, name).into();
     }
     if let Some(platform) = service["platform"].as_str() {
         build.platforms = vec![platform.to_owned()];
@@ -91,4 +107,23 @@ pub(super) fn read(
         build.secrets.push((reference["target"].as_str().unwrap_or(key).to_owned(), source));
     }
     Ok(Some(build))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::{Base, Dialect, Pull, StackContext, parse, read};
+
+    #[test]
+    fn a_command_that_builds_nothing_uses_the_image_of_the_last_build() {
+        let base = Base { directory: Path::new("/shop"), home: None };
+        let context = StackContext { stack: "shop", base, dialect: Dialect::Project, builds: false };
+        let stack = read(parse("services: {web: {build: .}, api: {build: ., image: own}}").unwrap(), context).unwrap();
+        for (key, image, pull) in [("web", "shop-web", Pull::Never), ("api", "own", Pull::Always)] {
+            let service = stack.services.iter().find(|service| service.key == key).unwrap();
+            assert_eq!(service.spec.task_template.container_spec.as_ref().unwrap().image, image);
+            assert_eq!((service.pull, &service.build), (pull, &None));
+        }
+    }
 }

@@ -183,6 +183,9 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     if context.dialect != Dialect::Project {
         return convert(document, context, &SortedSet::new());
     }
+    if !context.builds {
+        build::name_built_images(&mut document, context.stack);
+    }
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
     Ok(Stack { warnings: findings.warnings, ..convert(document, context, &findings.without_restart)? })

@@ -32,7 +32,7 @@ pub(crate) struct UpArgs {
 /// Says which services to release, and from what.
 #[derive(Args, Debug, Default)]
 pub(super) struct SelectionFlags {
-    /// Use each service's image key, and build nothing
+    /// Build nothing: use each service's image key, or the image of its last build
     #[arg(long)]
     no_build: bool,
     /// Build the images; this is the default
