@@ -115,6 +115,17 @@ pub(crate) async fn run_one_off(
     foreground.start(client).await
 }
 
+/// The usual advice after a lost connection would run a migration twice.
+fn advise_against_repeating(error: Error) -> Error {
+    if !matches!(error, Error::Transport { .. } | Error::Body { .. }) {
+        return error;
+    }
+    Error::Task {
+        message: shoal_fs::chain(&error),
+        hint: "the command has started, and may have run to its end: check its effect before you repeat it".to_owned(),
+    }
+}
+
 pub(crate) fn check_terminal(tty: bool, interactive: bool) -> Result<(), FlagError> {
     if tty && interactive && !stdin_is_terminal() { Err(FlagError::InputNoTerminal) } else { Ok(()) }
 }
@@ -175,7 +186,7 @@ impl Foreground<'_> {
             self.exit_code(client, JsonStream::new(waiting.into_body(), WAIT)).await
         };
         tokio::select! {
-            code = finished => code,
+            code = finished => if self.job.is_some() { code.map_err(advise_against_repeating) } else { code },
             Some(_) = forwarders.join_next() => {
                 note(&format!("got {INTERRUPTS_MAX} SIGTERM/SIGINTs, forcefully exiting"));
                 Ok(EXIT_FAILED)
