@@ -14,7 +14,7 @@ use shoal_plan::{Disk, NamedPaths, Names, normalize};
 
 use super::disk::LocalDisk;
 use super::edits;
-use super::members::{StackObjects, stack_services};
+use super::members::{StackObjects, check_visible, stack_services};
 use super::outline::{Outline, SELECTING_KEYS};
 use super::project::ProjectFlags;
 use super::release::revisions_path;
@@ -167,6 +167,9 @@ pub(super) struct Removal {
 impl Removal {
     pub(super) async fn plan(client: &Client, down: Down) -> Result<Self, Error> {
         let members = StackObjects::fetch(client, &down.stack).await?;
+        if members.is_empty() {
+            check_visible(client, &down.stack).await?;
+        }
         let needs = |service: &Service| (service.spec.name.clone(), select::dependencies(&down.stack, &service.spec));
         let removed = down.services(&members.services, &members.services.iter().map(needs).collect());
         let mut remaining = members.services.clone();

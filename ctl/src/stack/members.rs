@@ -6,6 +6,7 @@ use shoal_collections::SortedMap;
 use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::ONE_OFF_OF;
 
+use super::release::revisions_path;
 use crate::error::Error;
 use crate::transport::{Client, Filters};
 
@@ -60,6 +61,17 @@ async fn labelled<T: DeserializeOwned>(
 /// Returns a stack's services, with their numbers of tasks.
 pub(super) async fn stack_services(client: &Client, stack: &str) -> Result<Vec<Service>, Error> {
     client.get("/services", "list the services").query("status", "true").filters(&stack_filters(stack)).fetch().await
+}
+
+/// Fails if the stack is hidden from the user, for whom it would otherwise seem to have no services.
+pub(super) async fn check_visible(client: &Client, stack: &str) -> Result<(), Error> {
+    if !client.is_user() {
+        return Ok(());
+    }
+    match client.get(revisions_path(stack), "read the stack").done().await {
+        Err(denied @ Error::Api { status: 403, .. }) => Err(denied),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Returns the filters that select a stack's objects.

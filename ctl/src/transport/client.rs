@@ -89,6 +89,11 @@ impl Client {
         }
     }
 
+    /// Returns whether the client has a user's certificate, whose roles may hide objects.
+    pub(crate) fn is_user(&self) -> bool {
+        self.is_user
+    }
+
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }

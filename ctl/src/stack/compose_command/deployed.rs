@@ -10,7 +10,7 @@ use shoal_plan::Names;
 use shoal_syntax::label::ONE_OFF_OF;
 
 use crate::error::Error;
-use crate::stack::members::stack_services;
+use crate::stack::members::{check_visible, stack_services};
 use crate::stack::outline::{Outline, SELECTING_KEYS};
 use crate::stack::project::ProjectFlags;
 use crate::stack::select;
@@ -52,6 +52,9 @@ impl Deployed {
 
     async fn unselected(client: &Client, stack: String) -> Result<Self, Error> {
         let mut all = stack_services(client, &stack).await?;
+        if all.is_empty() {
+            check_visible(client, &stack).await?;
+        }
         let one_offs = all.extract_if(.., |service| service.spec.labels.contains_key(ONE_OFF_OF)).collect();
         Ok(Self { stack, all, one_offs, names: Names::new(), outline: None })
     }
