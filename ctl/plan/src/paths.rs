@@ -16,7 +16,7 @@ use self::placement::Placement;
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
 use crate::facts::{Found, Input};
-use crate::held_binds::{HeldBinds, Holder};
+use crate::held_binds::{HeldBind, HeldBinds, Holder};
 use crate::refusal::Refusal;
 use crate::sent_paths::sent_paths;
 use crate::uses::Uses;
@@ -168,7 +168,7 @@ impl Decider<'_> {
         let placement = self.placement(path);
         if self.has_part_elsewhere(path) {
             Ok(immutable(ImmutableReason::NobodyWrites))
-        } else if placement.fits_client_node() {
+        } else if placement.fits_client_node() || self.is_bound_here(path) {
             self.bind_here(path)
         } else if placement.can_share_copy() && self.input.swarm.client_node.is_none() {
             self.new_copy(path)
@@ -187,6 +187,13 @@ impl Decider<'_> {
             }
             Some(obstacle) => Err(self.unsendable(path, &obstacle)),
         }
+    }
+
+    /// Returns whether a service with a home on the client's node mounts the path. That node may since have been drained.
+    fn is_bound_here(&self, path: &Path) -> bool {
+        let client = &self.input.swarm.client_node;
+        let is_here = |bind: &HeldBind| bind.is_mounted() && bind.is_left_on_node && bind.node == *client;
+        client.is_some() && self.held.iter().any(|bind| bind.path == path && is_here(bind))
     }
 
     fn state_below(&self, path: &Path) -> Vec<PathBuf> {

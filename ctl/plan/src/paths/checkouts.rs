@@ -16,7 +16,8 @@ pub(super) enum Verdict {
 /// Judges a path that services write to. It refuses rather than guess which of two directories has the data.
 pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Result<Verdict, Refusal> {
     if !is_on_client_node(input, holder) {
-        return Ok(Verdict::EarlierPlace);
+        let asks_for_this_node = input.intent.uses_checkout && input.swarm.client_node.is_some();
+        return if asks_for_this_node { Err(other_node(input, holder)) } else { Ok(Verdict::EarlierPlace) };
     }
     if input.intent.uses_checkout {
         return Ok(Verdict::ThisCheckout);
@@ -80,5 +81,23 @@ fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
             "to go on with {earlier}, run the command in that checkout; to use this one's from now on, run `shoal compose down`, \
              copy the data if you need it, and add --use-checkout"
         ),
+    )
+}
+
+/// Only the user can give up a home.
+fn other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
+    let Input { stack, swarm, .. } = input;
+    let node = holder.bind.node.as_deref().unwrap_or_default();
+    let hostname = swarm.hostname(node);
+    let homes = swarm.homes.iter().filter(|home| home.node_id == node && !home.paths.is_empty());
+    let mut commands = vec!["`shoal compose down`".to_owned()];
+    commands.extend(homes.map(|home| format!("`shoal volume forget --home {} --node {hostname}`", home.service)));
+    Refusal::new(
+        format!(
+            "stack {} keeps its data in {} on {hostname}, and --use-checkout does not change a service's node",
+            stack.name,
+            holder.place.display()
+        ),
+        format!("to use this node's directory from now on, copy the data here, and run {}", commands.join(", then ")),
     )
 }
