@@ -7,7 +7,7 @@
 mod inference;
 mod overwrite;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
@@ -28,6 +28,8 @@ pub struct LocalFile {
     pub stamp: String,
     /// When it last changed in any way, in nanoseconds since 1970. No program can set this time.
     pub changed_at: i128,
+    /// `fetch` has written this content. It is only known for a file whose stamp the record lacks.
+    pub is_fetched: bool,
 }
 
 /// By their paths in the volume, so a directory comes before its entries.
@@ -229,7 +231,16 @@ impl<'a> Comparison<'a> {
             && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
             && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
         let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
-        (is_changed_there || is_reverted) && !is_found(wanted)
+        (is_changed_there || is_reverted || self.is_from_other_state(path)) && !is_found(wanted)
+    }
+
+    /// Returns whether the file seems edited only because the record does not know its fetch. The record is in the copy,
+    /// so a failover or a restore takes it back in time. Such a file must not be mixed into the recovered data.
+    fn is_from_other_state(&self, path: &str) -> bool {
+        let is_fetched = matches!(self.change(path), Change::Edited(file) if file.is_fetched);
+        // A path that is new to the copy may well be filled with what was fetched from another stack.
+        let is_recorded = |parent: &Path| self.record.paths.contains_key(&*parent.to_string_lossy());
+        is_fetched && Path::new(path).ancestors().any(is_recorded)
     }
 
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
@@ -305,8 +316,16 @@ impl<'a> Comparison<'a> {
     fn conflict(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
+        let is_unknown = self.update.volume.is_old() && paths.iter().any(|path| self.base(path).is_none());
+        let problem = if paths.iter().all(|path| self.is_from_other_state(path)) {
+            "came from another state of the swarm's copy, such as that before a failover or a restore"
+        } else if is_unknown {
+            "changed here, and may have changed in the swarm"
+        } else {
+            "changed both here and in the swarm"
+        };
         Refusal::new(
-            format!("{} changed both here and in the swarm, so nothing was sent", self.list(paths)),
+            format!("{} {problem}, so nothing was sent", self.list(paths)),
             format!(
                 "to overwrite the file here with the swarm's, run `shoal compose fetch {first}`; to overwrite the swarm's, \
                  run `shoal compose replace {first}`; both also take a directory"

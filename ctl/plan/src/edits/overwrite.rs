@@ -132,7 +132,7 @@ impl Comparison<'_> {
                 _ if is_unsent || is_obstructed => fetch.unsent.push(path.clone()),
                 (_, Some(_)) => fetch.taken.push(path.clone()),
                 // The only copy of a file that was never sent is not deleted.
-                (Some(_), None) if may_be_new => fetch.unsent.push(path.clone()),
+                (Some(_), None) if may_be_new && !self.is_from_other_state(path) => fetch.unsent.push(path.clone()),
                 (Some(_), None) => fetch.deleted.push(path.clone()),
             }
         }

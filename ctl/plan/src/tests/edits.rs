@@ -149,6 +149,28 @@ fn a_file_is_deleted_only_by_a_checkout_that_had_it() {
 }
 
 #[test]
+fn files_that_were_fetched_before_a_failover_are_not_sent_as_edits() {
+    let mut copy = Copy::filled_with("table=1");
+    let standby = (copy.files.clone(), copy.record.clone());
+    copy.files = files("table=2 wal=2");
+    let mut checkout = files("table=1");
+    copy.fetch(&mut checkout);
+    (copy.files, copy.record) = standby;
+
+    let mut fetched = local(&checkout);
+    fetched.values_mut().for_each(|file| file.is_fetched = file.state.kind == FileKind::File);
+    assert!(copy.send(&fetched).unwrap_err().problem.starts_with("./data/table, ./data/wal came from another state"));
+    let fetch = copy.compare(&fetched).fetch(&states(&copy.files));
+    assert_eq!(fetch.taken, ["files/data/table"]);
+    assert_eq!(fetch.deleted, ["files/data/wal"]);
+
+    copy.files.clear();
+    copy.record = SentRecord::default();
+    copy.send(&fetched).unwrap();
+    assert_eq!(copy.files, checkout);
+}
+
+#[test]
 fn a_fetch_resolves_a_conflict_and_keeps_the_other_edits() {
     let mut copy = Copy::filled_with("a=1 b=1 c=1");
     copy.files = files("a=9 b=1 s=9");

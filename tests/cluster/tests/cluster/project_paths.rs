@@ -51,6 +51,12 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     let ok = |script: &str| run(&laptop, script).ok().to_owned();
     ok("compose up -d; compose exec db sh -c 'echo row >/data/rows; echo kept >/cache/a; echo kept >/own'");
 
+    for command in ["stop", "down"] {
+        let hidden = run(&laptop, &format!("compose -p other {command}"));
+        assert_ne!(hidden.code, 0);
+        assert_has(&hidden.err, &["access denied"]);
+    }
+
     ok("echo second >data/seed; echo second >app.conf; echo second >site/index");
     assert_has(&run(&laptop, "compose ps").err, &["./app.conf", "./data/seed", "./site"]);
     ok("compose up -d");
@@ -70,6 +76,9 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
 
     ok("compose exec db sh -c 'echo more >>/data/rows'; compose down --volumes; compose up -d");
     assert_eq!(ok("compose exec db sh -c 'cat /data/rows; ls /cache'"), "row\nmore");
+
+    ok("cp -a data/rows earlier; compose fetch ./data; cp -a earlier data/rows");
+    assert_has(&run(&laptop, "compose up -d").err, &["./data/rows came from another state of the swarm's copy"]);
 
     project.write("data/rows", "restored");
     assert_has(&run(&laptop, "compose replace ./data").err, &["while shop_db can write to it"]);
