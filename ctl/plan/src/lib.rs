@@ -44,7 +44,7 @@ pub use facts::{Disk, FileInfo, Found, HOMES_VERSION, Input, SwarmFacts};
 pub use intent::{Intent, Meaning, Names, Recreate};
 pub use life_cycle::{keep_mode, let_complete};
 pub use old_swarm::{check_old_swarm, forbid_creation};
-pub use other_stacks::OtherCopy;
+pub use other_stacks::{OtherCopies, OtherCopy, UnreachableCopy};
 pub use plan::{Plan, Questions};
 pub use ports::describe_homes;
 pub use refusal::Refusal;

@@ -15,7 +15,7 @@ use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Recreate};
 use crate::refusal::Refusal;
-use crate::spec::{container, container_mut, is_bind, source_path};
+use crate::spec::{container, container_mut, has_home, is_bind, source_path};
 
 impl Intent {
     /// Applies `--scale` to the project.
@@ -126,6 +126,20 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
     spec.task_template.restart_policy.get_or_insert(restart_on(RestartCondition::None));
     stop_first(spec, written);
+}
+
+/// Warns if a container that Compose would keep gets a home, which may be another node than the one with its files.
+pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<String> {
+    let deployed = swarm.deployed(&spec.name)?;
+    let is_kept = ContainerIdentity::of(spec)? == ContainerIdentity::of(deployed)?;
+    let gets_home = has_home(spec) && !has_home(deployed);
+    (is_kept && gets_home && swarm.nodes.len() > 1).then(|| {
+        format!(
+            "WARNING: {} now shares a path with a service that writes to it; if it must change nodes for that, its \
+             files outside volumes stay behind",
+            spec.name
+        )
+    })
 }
 
 /// Covers all that Compose would recreate the container for. The contents of mounted files are not part of that.

@@ -19,6 +19,34 @@ pub struct OtherCopy {
     pub record: SentRecord,
 }
 
+/// Another stack's copy whose record cannot be read, because its node is down.
+#[derive(Clone, Debug)]
+pub struct UnreachableCopy {
+    pub stack: String,
+    pub hostname: String,
+    /// The stack has services, so it is unlikely to be this project under an earlier name.
+    pub is_deployed: bool,
+}
+
+/// What is known of the other stacks' copies.
+#[derive(Clone, Debug, Default)]
+pub struct OtherCopies {
+    pub readable: Vec<OtherCopy>,
+    pub unreachable: Vec<UnreachableCopy>,
+}
+
+/// Checks a release that starts with new data for a path, which may be in the unreachable copy. Returns a warning.
+pub(crate) fn check_unreachable(input: Input<'_>, copy: &UnreachableCopy) -> Result<String, Refusal> {
+    let UnreachableCopy { stack, hostname, is_deployed } = copy;
+    let problem = format!("{hostname} is down, so it is unknown whether stack {stack} has this project's data there");
+    let may_be_renamed = !is_deployed && input.intent.meaning == Meaning::Compose && !input.intent.uses_checkout;
+    if may_be_renamed {
+        let fix = "run the command again when that node is back; to start from the files here, add --use-checkout";
+        return Err(Refusal::new(problem, fix));
+    }
+    Ok(format!("WARNING: {problem}; stack {} starts with the files here", input.stack.name))
+}
+
 /// Checks one path that this stack has no copy of yet. Returns a warning, if there is one.
 pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<Option<String>, Refusal> {
     let origins: Vec<String> = path.ancestors().filter_map(|base| origin_below(input, base, path)).collect();

@@ -17,12 +17,12 @@ use crate::intent::{Meaning, Names};
 use crate::life_cycle::{self, ContainerIdentity};
 use crate::mounts::Mounter;
 use crate::notes::{self, WARNING};
-use crate::other_stacks::{self, OtherCopy};
+use crate::other_stacks::{self, OtherCopies};
 use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::refusal::Refusal;
 use crate::sent_paths::{self, Deployment, Refreshed, Unsent};
-use crate::spec::{has_home, mounts, volume_label};
-use crate::transfers::{Images, Transfers, is_needed};
+use crate::spec::{mounts, volume_label};
+use crate::transfers::{Images, Transfers, is_needed, is_of_other_checkout};
 use crate::uses::Uses;
 use crate::{anonymous, moved_paths, one_off, secret_files, sent_label};
 
@@ -155,13 +155,21 @@ impl<'a> Plan<'a> {
     ///
     /// # Errors
     /// Fails for each path whose data is in another stack's copy.
-    pub fn check_other_stacks(&self, others: &[OtherCopy]) -> Result<Vec<String>, Vec<Refusal>> {
+    pub fn check_other_stacks(&self, others: &OtherCopies) -> Result<Vec<String>, Vec<Refusal>> {
         let mut warnings = Vec::new();
         let mut refusals = Vec::new();
         for path in self.new_paths() {
-            match other_stacks::check(self.input, path, others) {
+            match other_stacks::check(self.input, path, &others.readable) {
                 Ok(warning) => warnings.extend(warning),
                 Err(refusal) => refusals.push(refusal),
+            }
+        }
+        if self.new_paths().next().is_some() {
+            for copy in &others.unreachable {
+                match other_stacks::check_unreachable(self.input, copy) {
+                    Ok(warning) => warnings.push(warning),
+                    Err(refusal) => refusals.push(refusal),
+                }
             }
         }
         if refusals.is_empty() { Ok(warnings) } else { Err(refusals) }
@@ -178,9 +186,29 @@ impl<'a> Plan<'a> {
             }
         }
         lines.extend(self.warn_of_one_off_output());
+        lines.extend(self.warn_of_other_checkout());
         lines.extend(self.socket_group.warning.clone());
         lines.retain(|line| !quiet || line.starts_with(WARNING));
         lines
+    }
+
+    /// A user who restarts a service expects it to get the edits.
+    fn warn_of_other_checkout(&self) -> SortedSet<String> {
+        let Input { intent, stack, .. } = self.input;
+        let mut warnings = SortedSet::new();
+        for used in self.uses.all.iter().filter(|it| it.spec.is_some_and(|spec| intent.started.contains(&spec.name))) {
+            if let Some(Storage::Copy(volume)) = self.decisions.get(&used.path)
+                && !self.is_needed(&used.path)
+                && is_of_other_checkout(self.input, volume, &used.path)
+            {
+                let path = Directory::of(stack).relative(&used.path);
+                warnings.insert(format!(
+                    "{WARNING}{} keeps the files of another checkout; `shoal compose up` sends these",
+                    path.display()
+                ));
+            }
+        }
+        warnings
     }
 
     /// A path that only a one-off task writes is probably its output, which the user expects to find in the checkout.
@@ -233,6 +261,8 @@ impl<'a> Plan<'a> {
             }
             request.services.push(ReleaseService { spec, ..ReleaseService::default() });
         }
+        notes
+            .extend(request.services.iter().filter_map(|service| life_cycle::warn_of_move(&service.spec, input.swarm)));
         notes
     }
 
@@ -326,14 +356,6 @@ impl<'a> Plan<'a> {
                 BoundPaths { project_node: mounted.node, host_paths: None, lacks_host_path: false, held: &self.held };
             notes.extend(homes::set_labels(&mut spec, self.input, bound));
             mounter.allow_creation(&mut spec, &self.held);
-            let gets_home = has_home(&spec) && !has_home(&service.spec);
-            if gets_home && self.input.swarm.nodes.len() > 1 {
-                notes.push(format!(
-                    "{WARNING}{} now shares a path with a service that writes to it; if it must change nodes for that, \
-                     its files outside volumes stay behind",
-                    spec.name
-                ));
-            }
         }
         spec
     }

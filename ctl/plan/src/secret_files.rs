@@ -137,7 +137,7 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName
 }
 
 /// Returns the secrets and configs that a one-off task takes as the swarm has them: those whose files have not changed
-/// since they were sent. The swarm may have a later version, from `secret rotate`.
+/// since they were sent. The swarm may have a later version, from `shoal secret update`.
 #[must_use]
 pub fn unedited_secrets(input: Input<'_>) -> SortedSet<SecretName> {
     let mut unedited = SortedSet::new();

@@ -163,11 +163,13 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let is_released = own().any(|(path, storage)| is_needed(path, storage, uses));
     let needs_fill = is_released && may_be_missing(input, uses, volume);
     // Compose shows an edit to every container at once. `shoal up SERVICE` leaves the other services as they are.
-    let covers_deployed = input.intent.meaning == Meaning::Compose || needs_fill;
+    let covers_deployed = |path: &Path| {
+        needs_fill || (input.intent.meaning == Meaning::Compose && !is_of_other_checkout(input, volume, path))
+    };
     let deployed: Vec<PathBuf> = volume.deployed_mounts(swarm).map(|mount| volume.mounted_path(mount)).collect();
     let mut paths = SortedMap::new();
     for (path, storage) in own() {
-        if is_needed(path, storage, uses) || (covers_deployed && deployed.contains(path)) {
+        if is_needed(path, storage, uses) || (deployed.contains(path) && covers_deployed(path)) {
             paths.insert(
                 path.clone(),
                 MountedPath { is_written: uses.is_written(path), origins: origin(input, path).into_iter().collect() },
@@ -178,6 +180,13 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let mut left_out: Vec<PathBuf> = elsewhere.map(|(path, _)| path.clone()).collect();
     left_out.retain(|other| paths.keys().any(|path| other.starts_with(path)));
     (!paths.is_empty()).then(|| CopyUpdate { left_out, needs_fill, ..CopyUpdate::new(input, volume, paths) })
+}
+
+/// Returns whether another checkout was the last to send the path. In Compose, its containers would not see this one's.
+pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
+    let recorded = volume.record(input.swarm).and_then(|record| record.paths.get(&volume.key(path)));
+    let latest = recorded.and_then(|mounted| mounted.origins.last());
+    latest.is_some_and(|latest| Some(latest) != origin(input, path).as_ref())
 }
 
 /// Returns whether a task may find that its node lacks the volume, and has no image that is good enough to fill it.

@@ -5,15 +5,18 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
-use shoal_api::types::{MountType, Node, NodeHostPaths, Service, SystemInfo};
+use shoal_api::types::{MountType, Node, NodeHostPaths, NodeState, Service, SystemInfo};
 use shoal_compose::{STACK_LABEL, Stack};
-use shoal_plan::{HOMES_VERSION, Input, Intent, OtherCopy, Questions, SwarmFacts, normalize, stack_of_copy};
+use shoal_plan::{
+    HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts, UnreachableCopy, normalize,
+    stack_of_copy,
+};
 use tokio::net::UnixStream;
 use tokio::try_join;
 
 use super::copy::RemoteCopy;
 use super::disk::LocalDisk;
-use super::members::stack_filters;
+use super::members::{stack_filters, stack_services};
 use crate::error::Error;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
 use crate::output::console::note;
@@ -88,8 +91,8 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
     }
 }
 
-/// Reads the records of the other stacks' copies, as far as the user may and their nodes answer.
-pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &SwarmFacts) -> Vec<OtherCopy> {
+/// Reads the records of the other stacks' copies, as far as the user may.
+pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &SwarmFacts) -> Result<OtherCopies, Error> {
     let mut copies: Vec<RemoteCopy<'_>> = Vec::new();
     for record in swarm.volumes.iter().filter(|record| record.current && !record.node_removed) {
         let stack = stack_of_copy(&record.name).filter(|stack| *stack != own_stack);
@@ -99,11 +102,22 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
             copies.push(RemoteCopy { client, stack, volume: &record.name, node: &record.node_id });
         }
     }
+    let is_down = |id: &str| swarm.nodes.iter().any(|node| node.id == id && node.status.state == NodeState::Down);
+    let mut unreachable: Vec<UnreachableCopy> = Vec::new();
+    for copy in copies.iter().filter(|copy| is_down(copy.node)) {
+        if unreachable.iter().all(|known| known.stack != copy.stack) {
+            unreachable.push(UnreachableCopy {
+                stack: copy.stack.to_owned(),
+                hostname: swarm.hostname(copy.node).to_owned(),
+                is_deployed: !stack_services(client, copy.stack).await?.is_empty(),
+            });
+        }
+    }
     let read = async |copy: RemoteCopy<'_>| {
         Some(OtherCopy { stack: copy.stack.to_owned(), record: copy.describe(swarm).await?.record? })
     };
     let records: Vec<_> = stream::iter(copies).map(read).buffered(CONCURRENT_LOOKUPS_MAX).collect().await;
-    records.into_iter().flatten().collect()
+    Ok(OtherCopies { readable: records.into_iter().flatten().collect(), unreachable })
 }
 
 /// Returns whether the client sees the daemon's file system. A local socket does not prove that: it may be mounted into a

@@ -83,7 +83,7 @@ impl Preparation<'_> {
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
         if swarm.is_current() && plan.new_paths().next().is_some() {
-            let others = facts::other_copies(client, &stack.name, swarm).await;
+            let others = facts::other_copies(client, &stack.name, swarm).await?;
             plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));

@@ -57,6 +57,7 @@ pub(super) struct World {
     pub(super) intent: Intent,
     pub(super) swarm: SwarmFacts,
     pub(super) disk: FakeDisk,
+    pub(super) unreachable: Vec<UnreachableCopy>,
     /// Those of the last release.
     pub(super) notes: Vec<String>,
     pub(super) request: ReleaseRequest,
@@ -80,6 +81,7 @@ impl World {
             intent: Intent { meaning: Meaning::Compose, ..Intent::default() },
             swarm: SwarmFacts { nodes, daemon_format: 17, ..SwarmFacts::default() },
             disk: FakeDisk::default(),
+            unreachable: Vec::new(),
             notes: Vec::new(),
             request: ReleaseRequest::default(),
         };
@@ -123,7 +125,8 @@ impl World {
         let input = Input { stack, intent: &self.intent, swarm: &self.swarm, disk: &self.disk };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
-        self.notes = plan.check_other_stacks(others)?;
+        let others = OtherCopies { readable: others.to_vec(), unreachable: self.unreachable.clone() };
+        self.notes = plan.check_other_stacks(&others)?;
         self.notes.extend(plan.describe(false));
         let mut images = Images::default();
         for tree in &plan.transfers.trees {

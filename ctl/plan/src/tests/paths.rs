@@ -232,6 +232,61 @@ fn another_stacks_copy_also_counts_on_a_node_and_after_a_second_checkout() {
 }
 
 #[test]
+fn a_copy_on_a_node_that_is_down_may_be_of_this_project() {
+    for (is_deployed, uses_checkout, is_refused) in [(false, false, true), (false, true, false), (true, false, false)] {
+        let mut world = World::elsewhere();
+        world.unreachable.push(UnreachableCopy { stack: "old".to_owned(), hostname: "host-b".to_owned(), is_deployed });
+        world.intent.uses_checkout = uses_checkout;
+        assert_eq!(world.up("web: {volumes: [./conf:/c:ro]}"), "immutable");
+        assert_eq!(world.up(DB).contains("host-b is down"), is_refused);
+        assert_eq!(world.says("host-b is down"), !is_refused);
+    }
+}
+
+#[test]
+fn use_checkout_on_another_node_names_the_home_to_give_up() {
+    let mut world = World::on_node();
+    world.up(DB);
+    world.down();
+    world.swarm.client_node = Some("b".to_owned());
+    world.intent.uses_checkout = true;
+    let refusals = world.plan(&world.read(DB), &[]).unwrap_err();
+    assert!(format!("{refusals:?}").contains("shoal volume forget --home shop_db --node host-a"), "{refusals:?}");
+    world.swarm.homes.clear();
+    assert_eq!(world.up(DB), "/p/shop/data");
+}
+
+#[test]
+fn a_drain_does_not_turn_a_bind_into_a_copy() {
+    let services = "app: {volumes: [../shared:/s:ro]}";
+    let mut world = World::on_node();
+    assert_eq!(world.up(services), "/p/shared");
+    world.swarm.nodes[0].spec.availability = serde_json::from_str("\"drain\"").unwrap();
+    assert_eq!(world.up(services), "/p/shared");
+}
+
+#[test]
+fn another_checkout_sends_a_path_only_with_a_service_that_mounts_it() {
+    let sends = |world: &World| {
+        let stack = world.read(DB);
+        let input = Input { stack: &stack, intent: &world.intent, swarm: &world.swarm, disk: &world.disk };
+        !Plan::new(input, &Deployment::new(input)).unwrap().transfers.copies.is_empty()
+    };
+    let mut world = World::elsewhere();
+    world.up(DB);
+    world.intent.selected = Some(Names::new());
+    world.intent.started = Names::from_iter(["shop_db".to_owned()]);
+    assert!(sends(&world));
+
+    world.directory = "/q/shop";
+    assert!(!sends(&world));
+    world.up(DB);
+    assert!(world.says("./data keeps the files of another checkout"));
+    world.intent.selected = None;
+    assert!(sends(&world));
+}
+
+#[test]
 fn a_renamed_directory_does_not_start_without_its_data() {
     let renamed = "db: {volumes: [./dbdata:/d]}";
     let mut world = World::elsewhere();
