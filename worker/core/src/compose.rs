@@ -43,15 +43,16 @@ impl TaskMachine {
         }
     }
 
+    /// Each further failed check repeats this. The first output stays, so that the managers get no new status.
     pub(crate) fn became_unhealthy(&mut self, output: String) {
         if !self.is_wanted() || !self.is_running() || self.interrupted {
             return;
         }
         if self.has_compose_life_cycle() {
             self.container = ContainerPhase::Running { healthy: false };
-            self.failed_check = Some(output);
+            self.failed_check.get_or_insert(output);
         } else {
-            self.fail_reason = Some(format!("{UNHEALTHY}: {output}"));
+            self.fail_reason.get_or_insert_with(|| format!("{UNHEALTHY}: {output}"));
         }
     }
 

@@ -190,8 +190,13 @@ impl Monitor {
             let in_start_period = self.since.elapsed() < self.check.start_period;
             self.health.record(result, self.check.retries, in_start_period);
             checks.set(&self.record.id, self.health.clone());
-            if before != self.health.status {
-                self.report(&checks).await;
+            let has_changed = before != self.health.status;
+            if has_changed {
+                self.report(&checks);
+            }
+            // After a restart of the daemon, the first failure may come before the owner has adopted the container.
+            if has_changed || self.health.status == HealthStatus::Unhealthy {
+                self.notify_owner(&checks).await;
             }
         }
     }
@@ -205,11 +210,11 @@ impl Monitor {
         HealthResult { start, end: now(), exit_code, output }
     }
 
-    /// Persists the new status, publishes an event and notifies the owner.
-    async fn report(&self, checks: &HealthChecks) {
-        let (status, notification) = match self.health.status {
-            HealthStatus::Healthy => ("healthy", Notification::Healthy),
-            HealthStatus::Unhealthy => ("unhealthy", Notification::Unhealthy(self.health.failure_reason())),
+    /// Persists the new status, and publishes an event.
+    fn report(&self, checks: &HealthChecks) {
+        let status = match self.health.status {
+            HealthStatus::Healthy => "healthy",
+            HealthStatus::Unhealthy => "unhealthy",
             HealthStatus::None | HealthStatus::Starting => return,
         };
         let marker = checks.containers.dir(&self.record.id).file(HEALTHY_MARKER);
@@ -224,6 +229,14 @@ impl Monitor {
             tracing::warn!(container = %self.record.id, %error, "failed to save the health status");
         }
         checks.containers.publish_for(&self.record, &format!("health_status: {status}"), SortedMap::new());
+    }
+
+    async fn notify_owner(&self, checks: &HealthChecks) {
+        let notification = match self.health.status {
+            HealthStatus::Healthy => Notification::Healthy,
+            HealthStatus::Unhealthy => Notification::Unhealthy(self.health.failure_reason()),
+            HealthStatus::None | HealthStatus::Starting => return,
+        };
         if self.record.owner == Owner::Client {
             let notifier = checks.notifier.clone();
             let key = self.record.key;
