@@ -90,6 +90,7 @@ impl StackFilesBackend for StackFiles {
             let found = files.describe(&request.paths, depth).map_err(files_error)?;
             Ok(FileStatResponse {
                 created_at: crate::convert::timestamp(files.created_at()),
+                recovered_at: files.recovered_at().map(crate::convert::timestamp),
                 files: found.into_iter().map(|(path, state)| (path, convert::api_state(state))).collect(),
             })
         })

@@ -80,6 +80,11 @@ impl VolumeFiles {
         self.volume.created_at
     }
 
+    #[must_use]
+    pub fn recovered_at(&self) -> Option<Timestamp> {
+        self.volume.recovered_at
+    }
+
     /// Describes those of the paths that exist.
     ///
     /// # Errors

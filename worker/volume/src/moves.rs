@@ -27,6 +27,9 @@ pub struct VolumeDefinition {
     pub labels: Labels,
     /// For local data, this is also its identity.
     pub created_at: Timestamp,
+    /// When a restore or a failover last replaced the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovered_at: Option<Timestamp>,
     pub anonymous: bool,
 }
 
@@ -83,13 +86,13 @@ impl Volumes {
                 ..Default::default()
             });
         }
-        let Volume { name, labels, options, mut created_at, anonymous, .. } = self.inspect(name)?;
+        let Volume { name, labels, options, mut created_at, recovered_at, anonymous, .. } = self.inspect(name)?;
         if options.is_empty()
             && let Some(identity) = self.read_identity(&name)?
         {
             created_at = Timestamp(identity.0);
         }
-        Ok(VolumeDefinition { name, plugin: None, options, labels, created_at, anonymous })
+        Ok(VolumeDefinition { name, plugin: None, options, labels, created_at, recovered_at, anonymous })
     }
 
     /// Locks a name for a move, or changes its lock. Fails if another move has locked it.
@@ -137,9 +140,10 @@ impl Volumes {
         DirBuilder::new().mode(0o700).create(&staging).map_err(failed)?;
         for volume in volumes.iter().filter(|volume| volume.plugin.is_none()) {
             self.directory(&volume.name)?;
-            let VolumeDefinition { labels, options, created_at, anonymous, .. } = volume.clone();
+            let VolumeDefinition { labels, options, created_at, recovered_at, anonymous, .. } = volume.clone();
             let directory = staging.join(&volume.name);
-            let metadata = VolumeMetadata { labels, options, created_at, anonymous, data_directory: None };
+            let metadata =
+                VolumeMetadata { labels, options, created_at, recovered_at, anonymous, data_directory: None };
             create_volume_directory(&directory, &metadata).map_err(failed)?;
             directories.extend(volume.has_local_data().then(|| directory.join(DATA)));
         }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use shoal_fs::disk::reserve;
 use shoal_fs::{state_file, sync_directory, sync_parent};
 
-use super::store::{DATA, METADATA_FILE, VolumeMetadata};
+use super::store::{DATA, METADATA_FILE, VolumeMetadata, now};
 use super::{VolumeDefinition, VolumeError, Volumes};
 
 /// Leaves room for the suffix in a name of 255 bytes.
@@ -38,14 +38,18 @@ impl Volumes {
     pub fn replace(&self, volume: &VolumeDefinition, data: &Path, suffix: &str) -> Result<(), VolumeError> {
         let _create_guard = self.lock_names();
         self.rename_aside(&volume.name, suffix)?;
-        self.create_from(volume, data)
+        self.create_from(&VolumeDefinition { recovered_at: Some(now()), ..volume.clone() }, data)
     }
 
     /// Makes the directory `data` a new volume, by one rename. The caller holds the lock of the names.
     pub(super) fn create_from(&self, volume: &VolumeDefinition, data: &Path) -> Result<(), VolumeError> {
         let directory = self.directory(&volume.name)?;
-        let metadata =
-            VolumeMetadata { labels: volume.labels.clone(), created_at: volume.created_at, ..Default::default() };
+        let metadata = VolumeMetadata {
+            labels: volume.labels.clone(),
+            created_at: volume.created_at,
+            recovered_at: volume.recovered_at,
+            ..Default::default()
+        };
         let create = || {
             reserve::retry(|| DirBuilder::new().recursive(true).mode(0o701).create(&directory))?;
             state_file::replace_essential(&directory.join(METADATA_FILE), &serde_json::to_vec(&metadata)?)?;

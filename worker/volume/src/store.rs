@@ -73,6 +73,8 @@ pub struct Volume {
     /// The filesystem that is mounted on the volume while containers use it.
     pub options: DriverOptions,
     pub created_at: Timestamp,
+    /// When a restore or a failover last replaced the data.
+    pub recovered_at: Option<Timestamp>,
     /// The volume was created without a name, so a prune removes it by default.
     pub anonymous: bool,
 }
@@ -84,6 +86,8 @@ pub(super) struct VolumeMetadata {
     #[serde(skip_serializing_if = "DriverOptions::is_empty")]
     pub(super) options: DriverOptions,
     pub(super) created_at: Timestamp,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) recovered_at: Option<Timestamp>,
     pub(super) anonymous: bool,
     /// `None` until the volume has been examined for a swarm.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,12 +204,21 @@ impl Volumes {
             Ok(directory) if volume_exists(&directory)? => directory,
             _ => return Err(VolumeError::NotFound(name.to_owned())),
         };
-        let VolumeMetadata { mut labels, options, created_at, anonymous, .. } = read_metadata(name, &directory)?;
+        let VolumeMetadata { mut labels, options, created_at, recovered_at, anonymous, .. } =
+            read_metadata(name, &directory)?;
         if anonymous {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }
         let anonymous = labels.contains_key(ANONYMOUS_LABEL);
-        Ok(Volume { name: name.to_owned(), mountpoint: directory.join(DATA), labels, options, created_at, anonymous })
+        Ok(Volume {
+            name: name.to_owned(),
+            mountpoint: directory.join(DATA),
+            labels,
+            options,
+            created_at,
+            recovered_at,
+            anonymous,
+        })
     }
 
     /// Creates a volume for a user, durably, or returns the existing one. An empty name is replaced by a random one.
@@ -239,6 +252,7 @@ impl Volumes {
                 labels: request.labels.clone(),
                 options: request.options.clone(),
                 created_at: now(),
+                recovered_at: None,
                 anonymous: request.anonymous,
                 data_directory: None,
             };

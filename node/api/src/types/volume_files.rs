@@ -62,6 +62,9 @@ pub struct FileStatRequest {
 pub struct FileStatResponse {
     /// When the volume was created.
     pub created_at: Timestamp,
+    /// When a restore or a failover last replaced its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovered_at: Option<Timestamp>,
     /// By path. A path that does not exist, or that is below something other than a directory, has no entry.
     pub files: SortedMap<String, FileState>,
 }
