@@ -2,10 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use shoal_collections::SortedSet;
 
 use super::file::truth;
 use super::merge::long_build;
-use super::project::services;
+use super::project::{services, take};
 use super::schema::BUILD;
 use super::scope::Scope;
 use super::{DataSource, decode_at, shape};
@@ -43,14 +44,17 @@ fn image_name(stack: &str, service: &str) -> String {
 }
 
 /// For a command that builds nothing, gives each service without an `image` the one that an earlier build has left on
-/// the manager.
-pub(super) fn name_built_images(document: &mut Value, stack: &str) {
+/// the manager. Returns the keys of those services.
+pub(super) fn name_built_images(document: &mut Value, stack: &str) -> SortedSet<String> {
+    let mut named = SortedSet::new();
     for (name, service) in services(document) {
         if !service["build"].is_null() && service["image"].is_null() {
+            take(service, "build");
             service["image"] = image_name(stack, name).into();
-            service["pull_policy"] = "never".into();
+            named.insert(name.clone());
         }
     }
+    named
 }
 
 /// Also names the service's image as Compose does, if it has no name.
@@ -120,7 +124,7 @@ mod tests {
         let base = Base { directory: Path::new("/shop"), home: None };
         let context = StackContext { stack: "shop", base, dialect: Dialect::Project, builds: false };
         let stack = read(parse("services: {web: {build: .}, api: {build: ., image: own}}").unwrap(), context).unwrap();
-        for (key, image, pull) in [("web", "shop-web", Pull::Never), ("api", "own", Pull::Always)] {
+        for (key, image, pull) in [("web", "shop-web", Pull::Built), ("api", "own", Pull::Always)] {
             let service = stack.services.iter().find(|service| service.key == key).unwrap();
             assert_eq!(service.spec.task_template.container_spec.as_ref().unwrap().image, image);
             assert_eq!((service.pull, &service.build), (pull, &None));

@@ -153,6 +153,8 @@ pub enum Pull {
     Always,
     Missing,
     Never,
+    /// Its name is that of an earlier build, so no registry has it.
+    Built,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -183,12 +185,14 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     if context.dialect != Dialect::Project {
         return convert(document, context, &SortedSet::new());
     }
-    if !context.builds {
-        build::name_built_images(&mut document, context.stack);
-    }
+    let built = if context.builds { SortedSet::new() } else { build::name_built_images(&mut document, context.stack) };
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
-    Ok(Stack { warnings: findings.warnings, ..convert(document, context, &findings.without_restart)? })
+    let mut stack = convert(document, context, &findings.without_restart)?;
+    for service in stack.services.iter_mut().filter(|service| built.contains(&service.key)) {
+        service.pull = Pull::Built;
+    }
+    Ok(Stack { warnings: findings.warnings, ..stack })
 }
 
 fn convert(

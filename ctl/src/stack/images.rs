@@ -209,7 +209,8 @@ impl ImageFlags {
         pins: &mut Pins,
     ) -> Result<(), Error> {
         for StackService { spec, pre_start, pull, .. } in &stack.services {
-            if self.pull.unwrap_or(*pull) == Pull::Always {
+            let flag = if *pull == Pull::Built { Some(Pull::Built) } else { self.pull };
+            if flag.unwrap_or(*pull) == Pull::Always {
                 continue;
             }
             let deployed = known.service(&spec.name).map(|service| &service.spec);
@@ -221,7 +222,8 @@ impl ImageFlags {
                     continue;
                 }
                 // Only the flag refuses an absent image, because earlier releases accepted any `pull_policy`.
-                if let Some(pin) = present(client, &name, deployed, self.pull.unwrap_or(Pull::Missing)).await? {
+                let policy = if name == with_tag(image(spec)) { flag } else { self.pull };
+                if let Some(pin) = present(client, &name, deployed, policy.unwrap_or(Pull::Missing)).await? {
                     pins.insert(name, pin);
                 } else if self.pull.is_none() && *pull == Pull::Never && !name.contains('@') {
                     note(&format!(
@@ -255,7 +257,11 @@ async fn present(
         // The manager's copy of a registry's image may be older than the service's.
         (_, _, Some(spec)) => Ok(Some(Pin::of(spec))),
         (Some(found), Some((_, digest)), None) => Ok(Some(Pin::local(name, digest, found))),
-        (None, _, None) if policy == Pull::Missing => Ok(None),
+        (None, _, None) if matches!(policy, Pull::Missing | Pull::Always) => Ok(None),
+        (None, _, None) if policy == Pull::Built => Err(Error::usage(
+            format!("the image {name} has not been built"),
+            "run `shoal compose build`, or omit --no-build",
+        )),
         (None, _, None) => Err(Error::usage(
             format!("the manager has no image {name}, and it must never be pulled"),
             "run `shoal compose pull`, load the image, or add --pull always",
