@@ -6,7 +6,7 @@ use clap::Args;
 use shoal_api::types::Service;
 use tokio::time::Instant;
 
-use super::members::StackObjects;
+use super::members::{StackObjects, check_visible};
 use super::name::name;
 use super::release::revisions_path;
 use super::wait::until_stopped;
@@ -38,7 +38,10 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
             drop(client.delete(revisions_path(stack), "remove the history").done().await);
         }
         if members.is_empty() {
-            note(&format!("Nothing found in stack: {stack}"));
+            match check_visible(client, stack).await {
+                Ok(()) => note(&format!("Nothing found in stack: {stack}")),
+                Err(denied) => failures.push(denied),
+            }
             continue;
         }
         // The other objects cannot be removed before the services that use them.
