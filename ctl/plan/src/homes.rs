@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, MountType, ServiceSpec};
 use shoal_compose::Stack;
-use shoal_syntax::label::{DEVICES, HOME, HOME_PATHS_ON, HOME_PREFER, HOST_PATHS};
+use shoal_syntax::label::{
+    BACKUP_TO, DEVICES, HOME, HOME_PATHS_ON, HOME_PREFER, HOST_PATHS, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDBY,
+};
 use shoal_syntax::namespaces::{Namespaces, Owner};
 
 pub(crate) use self::socket::SocketGroup;
@@ -69,6 +71,38 @@ pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, bound: BoundP
         }
     }
     None
+}
+
+/// Warns of each read-only path that only the service's home is known to have, if the service can be recovered on another
+/// node. The managers report the writable ones. `is_of_project` recognizes a bind of a project's path.
+pub(crate) fn warn_of_uncopied(
+    spec: &ServiceSpec,
+    stack: &Stack,
+    is_of_project: &dyn Fn(&Mount) -> bool,
+) -> Vec<String> {
+    let mut labels = stack.services.iter().map(|service| &service.spec.labels);
+    let can_be_recovered = labels.any(|labels| labels.contains_key(STANDBY) || labels.contains_key(BACKUP_TO));
+    if !can_be_recovered || !spec.labels.contains_key(HOME_PATHS_ON) {
+        return Vec::new();
+    }
+    let lists = [SNAPSHOT_BINDS, SNAPSHOT_SKIP].into_iter().filter_map(|label| spec.labels.get(label));
+    let listed: Vec<&Path> = lists.flat_map(|list| list.split(',')).map(|path| Path::new(path.trim())).collect();
+    let mut warnings = Vec::new();
+    for mount in binds(spec).filter(|mount| mount.read_only) {
+        let path = source_path(mount);
+        let is_only_on_home = is_of_project(mount) || found_paths(spec).contains(&path);
+        let is_listed = listed.contains(&path.as_path()) || listed.contains(&Path::new(&mount.target));
+        if is_only_on_home && !is_listed && !is_written(&path, stack) {
+            warnings.push(format!(
+                "WARNING: after a failover or a restore on another node, {} would read that node's {}: list {} in its \
+                 label {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
+                spec.name,
+                path.display(),
+                mount.target
+            ));
+        }
+    }
+    warnings
 }
 
 /// A global service is meant to have separate state on each node.

@@ -12,6 +12,7 @@ use shoal_compose::{DataSource, Stack};
 use crate::directory::{Directory, normalize};
 use crate::facts::Input;
 use crate::intent::Meaning;
+use crate::life_cycle::keeps_definition;
 use crate::sent_label::{SentPath, SentPaths, read_label};
 use crate::spec::container;
 
@@ -116,7 +117,7 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName
     for deployed in swarm.deployed_services().map(|service| &service.spec) {
         let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
         let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
-        let is_redefined = is_active && input.is_selected(&deployed.name);
+        let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
         let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
         for name in SecretName::used_by(deployed).into_iter().filter(|name| name.source(stack).is_some()) {
             let own_file = name.own_file(input, deployed);

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use shoal_syntax::label::{SNAPSHOT_BINDS, STANDBY};
+
 use crate::facts::{Found, Input};
 use crate::held_binds::Holder;
 use crate::intent::Meaning;
@@ -92,12 +94,25 @@ fn other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
     let homes = swarm.homes.iter().filter(|home| home.node_id == node && !home.paths.is_empty());
     let mut commands = vec!["`shoal compose down`".to_owned()];
     commands.extend(homes.map(|home| format!("`shoal volume forget --home {} --node {hostname}`", home.service)));
+    let is_of_stack = |name: &str| swarm.homes.iter().any(|home| home.service == name);
+    let volume = swarm.volumes.iter().find(|it| it.node_id == node && it.current && is_of_stack(&it.service));
+    let fix = match volume {
+        Some(volume) => format!(
+            "the volume {} is there too; to change nodes with both, list the path in the label {SNAPSHOT_BINDS}, set \
+             {STANDBY}=1m, and run `shoal service failover {}`",
+            volume.name, volume.service
+        ),
+        None => format!(
+            "to use this node's directory from now on, copy the data here, and run {}",
+            commands.join(", then ")
+        ),
+    };
     Refusal::new(
         format!(
             "stack {} keeps its data in {} on {hostname}, and --use-checkout does not change a service's node",
             stack.name,
             holder.place.display()
         ),
-        format!("to use this node's directory from now on, copy the data here, and run {}", commands.join(", then ")),
+        fix,
     )
 }

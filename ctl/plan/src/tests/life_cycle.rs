@@ -204,6 +204,10 @@ fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
     assert!(!is_protected(&world, both, "app.conf", false));
     world.directory = "/p/shop/conf";
     assert!(is_protected(&world, both, "conf/app.conf", false));
+    world.intent.selected = None;
+    assert!(!is_protected(&world, both, "conf/app.conf", false));
+    world.intent.recreate = Recreate::Never;
+    assert!(is_protected(&world, both, "conf/app.conf", false));
     world.directory = "/p/shop";
 
     world.intent.one_off = Some("shop_app-run-1".to_owned());
