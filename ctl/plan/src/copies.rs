@@ -46,6 +46,8 @@ pub struct CopyOnNode {
     pub error: Option<String>,
     /// When the volume was created.
     pub created_at: Timestamp,
+    /// When a restore or a failover last took the copy, and with it the record, back in time.
+    pub recovered_at: Option<Timestamp>,
     /// `None` if no release since format version 17 has sent files to it, or if the node could not be asked.
     pub record: Option<SentRecord>,
     /// The record's file. A change of the copy is conditional on it, so that two clients cannot interleave.

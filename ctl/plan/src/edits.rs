@@ -15,7 +15,7 @@ use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 pub use self::inference::infer_record;
 pub use self::overwrite::{Fetch, parts_of};
 use crate::directory::Directory;
-use crate::limits::{FILES_NAMED_MAX, ORIGINS_MAX};
+use crate::limits::FILES_NAMED_MAX;
 use crate::refusal::Refusal;
 use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
 use crate::transfers::CopyUpdate;
@@ -28,8 +28,6 @@ pub struct LocalFile {
     pub stamp: String,
     /// When it last changed in any way, in nanoseconds since 1970. No program can set this time.
     pub changed_at: i128,
-    /// `fetch` has written this content. It is only known for a file whose stamp the record lacks.
-    pub is_fetched: bool,
 }
 
 /// By their paths in the volume, so a directory comes before its entries.
@@ -116,6 +114,7 @@ impl<'a> Comparison<'a> {
         }
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
+        outcome.record.recovered_at = self.update.recovered_at;
         outcome.record.drop_empty_files();
         Ok(outcome.in_order())
     }
@@ -231,16 +230,21 @@ impl<'a> Comparison<'a> {
             && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
             && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
         let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
-        (is_changed_there || is_reverted || self.is_from_other_state(path)) && !is_found(wanted)
+        (is_changed_there || is_reverted || self.predates_recovery(path)) && !is_found(wanted)
     }
 
-    /// Returns whether the file seems edited only because the record does not know its fetch. The record is in the copy,
-    /// so a failover or a restore takes it back in time. Such a file must not be mixed into the recovered data.
-    fn is_from_other_state(&self, path: &str) -> bool {
-        let is_fetched = matches!(self.change(path), Change::Edited(file) if file.is_fetched);
-        // A path that is new to the copy may well be filled with what was fetched from another stack.
-        let is_recorded = |parent: &Path| self.record.paths.contains_key(&*parent.to_string_lossy());
-        is_fetched && Path::new(path).ancestors().any(is_recorded)
+    /// Returns whether a restore or a failover may have undone the change. The record has then forgotten that it was
+    /// fetched or sent, and sending it now would mix two states of the service's data.
+    fn predates_recovery(&self, path: &str) -> bool {
+        let Some(recovered_at) = self.update.recovered_at else { return false };
+        let is_earlier = match self.change(path) {
+            Change::Edited(file) => file.changed_at <= recovered_at.0.unix_timestamp_nanos(),
+            // A deletion has no time, so only those that the first command finds are in doubt.
+            Change::Deleted => self.record.recovered_at != Some(recovered_at),
+            Change::None | Change::Missing => false,
+        };
+        let mut mounted = Path::new(path).ancestors().filter_map(|parent| self.record.paths.get(parent.to_str()?));
+        is_earlier && mounted.any(|mounted| mounted.is_written)
     }
 
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
@@ -288,11 +292,7 @@ impl<'a> Comparison<'a> {
         for (path, mounted) in &self.update.paths {
             let known = record.paths.entry(self.update.volume.key(path)).or_default();
             known.is_written |= mounted.is_written;
-            for origin in &mounted.origins {
-                known.origins.retain(|other| other != origin);
-                known.origins.push(origin.clone());
-            }
-            known.origins.drain(..known.origins.len().saturating_sub(ORIGINS_MAX));
+            mounted.origins.iter().for_each(|origin| known.add_origin(origin));
         }
     }
 
@@ -316,10 +316,20 @@ impl<'a> Comparison<'a> {
     fn conflict(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
+        if paths.iter().any(|path| self.predates_recovery(path)) {
+            return Refusal::new(
+                format!(
+                    "a restore or a failover has replaced the swarm's data, which now differs in {}",
+                    self.list(paths)
+                ),
+                format!(
+                    "to keep the swarm's version, run `shoal compose fetch {first}`, and move away any file that the swarm \
+                     lacks; to overwrite it, run `shoal compose replace {first}`; both also take a directory"
+                ),
+            );
+        }
         let is_unknown = self.update.volume.is_old() && paths.iter().any(|path| self.base(path).is_none());
-        let problem = if paths.iter().all(|path| self.is_from_other_state(path)) {
-            "came from another state of the swarm's copy, such as that before a failover or a restore"
-        } else if is_unknown {
+        let problem = if is_unknown {
             "changed here, and may have changed in the swarm"
         } else {
             "changed both here and in the swarm"

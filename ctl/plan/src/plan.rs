@@ -147,7 +147,10 @@ impl<'a> Plan<'a> {
             let is_recorded =
                 |path: &PathBuf| volume.record(swarm).is_some_and(|it| it.paths.contains_key(&volume.key(path)));
             let is_mounted = |path: &PathBuf| volume.deployed_mounts(swarm).any(|it| volume.mounted_path(it) == *path);
-            update.outermost_paths().filter(move |path| !volume.is_old() && !is_recorded(path) && !is_mounted(path))
+            // A backup may be older than a mount.
+            let is_held =
+                move |path: &PathBuf| is_recorded(path) || (is_mounted(path) && update.recovered_at.is_none());
+            update.outermost_paths().filter(move |path| !volume.is_old() && !is_held(path))
         })
     }
 
@@ -323,6 +326,7 @@ impl<'a> Plan<'a> {
             held: &self.held,
         };
         notes.extend(homes::set_labels(spec, input, bound));
+        notes.extend(homes::warn_of_uncopied(spec, input.stack, &|mount| self.uses.path_of(mount).is_some()));
         mounter.allow_creation(spec, &self.held);
     }
 

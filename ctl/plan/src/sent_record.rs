@@ -4,10 +4,10 @@
 //! Its JSON form is stored data: later releases must read it.
 
 use serde::{Deserialize, Serialize};
-use shoal_api::types::FileState;
+use shoal_api::types::{FileState, Timestamp};
 use shoal_collections::SortedMap;
 
-use crate::limits::FETCHING_CHECKOUTS_MAX;
+use crate::limits::{FETCHING_CHECKOUTS_MAX, ORIGINS_MAX};
 
 /// The record's path in the volume.
 pub const RECORD_PATH: &str = ".shoal-sent.json";
@@ -23,6 +23,9 @@ pub struct SentRecord {
     /// [`FETCHING_CHECKOUTS_MAX`] still have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fetchers: Vec<String>,
+    /// The time of the last restore or failover after which edits have been sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovered_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +36,14 @@ pub struct MountedPath {
     /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
     /// that directory.
     pub origins: Vec<String>,
+}
+
+impl MountedPath {
+    pub(crate) fn add_origin(&mut self, origin: &str) {
+        self.origins.retain(|known| known != origin);
+        self.origins.push(origin.to_owned());
+        self.origins.drain(..self.origins.len().saturating_sub(ORIGINS_MAX));
+    }
 }
 
 /// What a checkout is compared with, to find its edits of one path.

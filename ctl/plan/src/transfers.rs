@@ -78,6 +78,8 @@ pub struct CopyUpdate {
     pub checkout: String,
     /// When the first of the deployed services that mount the volume was created.
     pub first_mounted_at: Option<Timestamp>,
+    /// See [`crate::CopyOnNode::recovered_at`].
+    pub recovered_at: Option<Timestamp>,
 }
 
 impl CopyUpdate {
@@ -90,6 +92,7 @@ impl CopyUpdate {
             needs_fill: false,
             checkout: checkout(input),
             first_mounted_at: users.map(|service| service.created_at).min(),
+            recovered_at: volume.on_nodes(input.swarm).filter_map(|copy| copy.recovered_at).max(),
         }
     }
 
@@ -203,7 +206,7 @@ fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> boo
 }
 
 /// Names a local path by a directory above it that exists, so that the name survives a rename of that directory.
-fn origin(input: Input<'_>, path: &Path) -> Option<String> {
+pub(crate) fn origin(input: Input<'_>, path: &Path) -> Option<String> {
     origin_below(input, Directory::of(input.stack).base_of(path), path)
 }
 

@@ -64,6 +64,7 @@ impl<'a> RemoteCopy<'a> {
         let request = FileStatRequest { paths: vec![RECORD_PATH.to_owned()], recursive: false };
         let mut found: FileStatResponse = self.call(Method::POST, "stat", READ).json(&request).fetch().await?;
         copy.created_at = found.created_at;
+        copy.recovered_at = found.recovered_at;
         copy.record_file = found.files.remove(RECORD_PATH);
         if copy.record_file.is_some() {
             let archive = self.call(Method::GET, "archive", READ).query("path", RECORD_PATH).bytes().await?;

@@ -7,7 +7,6 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
 use shoal_api::types::{FileKind, FileState};
 use shoal_compose::Stack;
 use shoal_plan::edits::{LocalFile, LocalFiles};
@@ -66,32 +65,13 @@ pub(super) fn describe_tree(
         let has_settled =
             metadata.ctime_nsec() != 0 && now - changed_at > FILE_TIME_RESOLUTION.as_nanos().cast_signed();
         let stamp = if metadata.is_file() && has_settled { stamp(metadata) } else { String::new() };
-        let file = match record.state_with_stamp(&name, &stamp) {
-            Some(known) => LocalFile { state: known.clone(), stamp, changed_at, is_fetched: false },
-            None => {
-                let state = file_state(path, metadata).map_err(Error::file("read", path))?;
-                LocalFile { is_fetched: is_fetched(path, &state), state, stamp, changed_at }
-            }
+        let state = match record.state_with_stamp(&name, &stamp) {
+            Some(known) => known.clone(),
+            None => file_state(path, metadata).map_err(Error::file("read", path))?,
         };
-        files.insert(name, file);
+        files.insert(name, LocalFile { state, stamp, changed_at });
     }
     Ok(files)
-}
-
-/// The extended attribute with the digest that a file had when it was fetched.
-const FETCHED: &str = "user.shoal.fetched";
-
-/// Does nothing on a file system without extended attributes.
-pub(super) fn mark_fetched(path: &Path, state: &FileState) {
-    if state.kind == FileKind::File {
-        let _unsupported = lsetxattr(path, FETCHED, state.content.as_bytes(), XattrFlags::empty());
-    }
-}
-
-fn is_fetched(path: &Path, state: &FileState) -> bool {
-    let mut digest = vec![0; state.content.len()];
-    let is_marked = state.kind == FileKind::File && lgetxattr(path, FETCHED, &mut digest[..]).is_ok();
-    is_marked && digest == state.content.as_bytes()
 }
 
 /// Changes whenever the file does. No program can set the time of its last change of status.

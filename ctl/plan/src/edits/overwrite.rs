@@ -9,7 +9,7 @@ use crate::copies::CopyVolume;
 use crate::directory::overlap;
 use crate::facts::Input;
 use crate::sent_record::{FileRecord, MountedPath, SentRecord, Version};
-use crate::transfers::CopyUpdate;
+use crate::transfers::{CopyUpdate, origin};
 
 /// What a fetch does to the checkout. The paths are those in the volume, and a directory comes before its entries.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,8 @@ pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<Co
             let writable = || volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
             let describe = |part: PathBuf| {
                 let is_written = writable().any(|mount| overlap(&part, &volume.mounted_path(mount)));
-                (part, MountedPath { is_written, ..MountedPath::default() })
+                let origins = origin(input, &part).into_iter().collect();
+                (part, MountedPath { is_written, origins })
             };
             let paths = parts.into_iter().map(describe).collect();
             updates.push(CopyUpdate { left_out, ..CopyUpdate::new(input, volume, paths) });
@@ -90,8 +91,22 @@ impl Comparison<'_> {
                 mounted.is_written = false;
             }
         }
+        self.record_origins(&mut outcome.record);
         outcome.record.add_fetcher(checkout);
         outcome.in_order()
+    }
+
+    /// Makes this checkout the last sender of the mounted paths that contain the update's.
+    fn record_origins(&self, record: &mut SentRecord) {
+        for (part, MountedPath { origins, .. }) in &self.update.paths {
+            let Some(origin) = origins.last() else { continue };
+            let inner = self.update.volume.inner_path(part);
+            for (path, origin) in inner.ancestors().zip(Path::new(origin).ancestors()) {
+                if let Some(mounted) = record.paths.get_mut(&*path.to_string_lossy()) {
+                    mounted.add_origin(&origin.to_string_lossy());
+                }
+            }
+        }
     }
 
     /// Returns whether a replaced file may have a service's data, which another checkout's file must not overwrite. A file
@@ -132,7 +147,7 @@ impl Comparison<'_> {
                 _ if is_unsent || is_obstructed => fetch.unsent.push(path.clone()),
                 (_, Some(_)) => fetch.taken.push(path.clone()),
                 // The only copy of a file that was never sent is not deleted.
-                (Some(_), None) if may_be_new && !self.is_from_other_state(path) => fetch.unsent.push(path.clone()),
+                (Some(_), None) if may_be_new => fetch.unsent.push(path.clone()),
                 (Some(_), None) => fetch.deleted.push(path.clone()),
             }
         }

@@ -45,6 +45,7 @@ impl Copy {
             needs_fill: false,
             checkout: "first".to_owned(),
             first_mounted_at: None,
+            recovered_at: None,
         };
         let mut copy = Self { directory, update, record: SentRecord::default(), files: Files::new() };
         copy.up(&files(text)).unwrap();
@@ -149,25 +150,36 @@ fn a_file_is_deleted_only_by_a_checkout_that_had_it() {
 }
 
 #[test]
-fn files_that_were_fetched_before_a_failover_are_not_sent_as_edits() {
-    let mut copy = Copy::filled_with("table=1");
-    let standby = (copy.files.clone(), copy.record.clone());
-    copy.files = files("table=2 wal=2");
-    let mut checkout = files("table=1");
-    copy.fetch(&mut checkout);
-    (copy.files, copy.record) = standby;
+fn changes_from_before_a_restore_are_not_sent_into_the_restored_data() {
+    let mut copy = Copy::filled_with("table=1 photo=1");
+    copy.record.paths.values_mut().for_each(|path| path.is_written = true);
+    copy.update.recovered_at = Some(Timestamp::default());
+    let edited_at = |checkout: &str, changed_at: i128| {
+        let mut local = local(&files(checkout));
+        local.values_mut().for_each(|file| file.changed_at = changed_at);
+        local
+    };
+    let restored_at = Timestamp::default().0.unix_timestamp_nanos();
 
-    let mut fetched = local(&checkout);
-    fetched.values_mut().for_each(|file| file.is_fetched = file.state.kind == FileKind::File);
-    assert!(copy.send(&fetched).unwrap_err().problem.starts_with("./data/table, ./data/wal came from another state"));
-    let fetch = copy.compare(&fetched).fetch(&states(&copy.files));
-    assert_eq!(fetch.taken, ["files/data/table"]);
-    assert_eq!(fetch.deleted, ["files/data/wal"]);
+    let earlier = edited_at("table=2 wal=2", restored_at - 1);
+    let problem = copy.send(&earlier).unwrap_err().problem;
+    assert!(problem.ends_with("which now differs in ./data/photo, ./data/table, ./data/wal"), "{problem}");
+    let fetch = copy.compare(&earlier).fetch(&states(&copy.files));
+    assert_eq!(fetch.taken, ["files/data/photo", "files/data/table"]);
+    assert_eq!(fetch.unsent, ["files/data/wal"]);
 
-    copy.files.clear();
-    copy.record = SentRecord::default();
-    copy.send(&fetched).unwrap();
-    assert_eq!(copy.files, checkout);
+    copy.send(&edited_at("table=3 photo=1", restored_at + 1)).unwrap();
+    copy.send(&edited_at("table=3", restored_at + 1)).unwrap();
+    assert_eq!(copy.files, files("table=3"));
+}
+
+#[test]
+fn replacing_a_file_makes_its_checkout_the_last_sender_of_the_directory() {
+    let mut copy = Copy::filled_with("a=1");
+    let part = MountedPath { origins: vec!["second/data/a".to_owned()], ..MountedPath::default() };
+    copy.update.paths = SortedMap::from([("/p/shop/data/a".into(), part)]);
+    copy.replace(&files("a=2"));
+    assert_eq!(copy.record.paths["files/data"].origins, ["second/data"]);
 }
 
 #[test]

@@ -287,6 +287,17 @@ fn another_checkout_sends_a_path_only_with_a_service_that_mounts_it() {
 }
 
 #[test]
+fn a_read_only_bind_that_a_failover_would_leave_behind_causes_a_warning() {
+    for (labels, warns) in
+        [("a=b", false), ("shoal.standby=1m", true), ("shoal.standby=1m, shoal.snapshot.skip=/s", false)]
+    {
+        let mut world = World::on_node();
+        world.up(&format!("app: {{volumes: [../shared:/s:ro], deploy: {{labels: [{labels}]}}}}"));
+        assert_eq!(world.says("would read that node's /p/shared"), warns, "{labels}");
+    }
+}
+
+#[test]
 fn a_renamed_directory_does_not_start_without_its_data() {
     let renamed = "db: {volumes: [./dbdata:/d]}";
     let mut world = World::elsewhere();

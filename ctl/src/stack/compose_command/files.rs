@@ -17,7 +17,7 @@ use shoal_syntax::human::counted;
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::{note, print_line};
 use crate::stack::copy::RemoteCopy;
-use crate::stack::disk::{LocalDisk, describe_tree, mark_fetched};
+use crate::stack::disk::{LocalDisk, describe_tree};
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
 use crate::stack::tree::{STAGING_PREFIX, Tree};
@@ -196,9 +196,6 @@ impl<'a> Copies<'a> {
         let fetch = comparison.fetch(&found);
         apply(&fetch, update, &downloads)?;
         drop(downloads);
-        for (path, state) in fetch.taken.iter().filter_map(|path| found.get_key_value(path)) {
-            mark_fetched(&update.volume.local_path(path), state);
-        }
         let now = self.disk.local_files(update, &record)?;
         remote.apply(copy, &update.volume, Vec::new(), &comparison.after_fetch(&found, &now)).await?;
         if !fetch.unsent.is_empty() {

@@ -51,8 +51,8 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     let ok = |script: &str| run(&laptop, script).ok().to_owned();
     ok("compose up -d; compose exec db sh -c 'echo row >/data/rows; echo kept >/cache/a; echo kept >/own'");
 
-    for command in ["stop", "down"] {
-        let hidden = run(&laptop, &format!("compose -p other {command}"));
+    for command in ["compose -p other stop", "compose -p other down", "shoal stack rm other"] {
+        let hidden = run(&laptop, command);
         assert_ne!(hidden.code, 0);
         assert_has(&hidden.err, &["access denied"]);
     }
@@ -77,9 +77,6 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     ok("compose exec db sh -c 'echo more >>/data/rows'; compose down --volumes; compose up -d");
     assert_eq!(ok("compose exec db sh -c 'cat /data/rows; ls /cache'"), "row\nmore");
 
-    ok("cp -a data/rows earlier; compose fetch ./data; cp -a earlier data/rows");
-    assert_has(&run(&laptop, "compose up -d").err, &["./data/rows came from another state of the swarm's copy"]);
-
     project.write("data/rows", "restored");
     assert_has(&run(&laptop, "compose replace ./data").err, &["while shop_db can write to it"]);
     ok("compose stop; compose replace ./data; compose start");
@@ -90,6 +87,30 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     assert_eq!(ok("compose exec web ls /data"), "last\nrows\nseed");
     ok("compose down --volumes --project-files; compose up -d");
     assert_eq!(ok("compose exec web ls /data"), "rows\nseed");
+}
+
+#[test]
+fn data_that_was_fetched_after_a_backup_is_not_sent_into_the_restored_copy() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = write_project(&swarm, &registry.push_shell("shell", "1"));
+    let repository = swarm.directory().join("repository");
+    let labels = format!("{{shoal.backup.to: {}, shoal.backup.secret: keys}}", repository.display());
+    project.write("compose.override.yaml", &format!("services: {{db: {{deploy: {{labels: {labels}}}}}}}"));
+    swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
+    swarm.enable_users();
+    let laptop = UserShell::import(&swarm, "create ann --role admin");
+    let ok = |script: &str| run(&laptop, script).ok().to_owned();
+    ok("compose up -d; compose exec db sh -c 'echo good >/data/rows'; shoal backup create shop_db");
+    ok("compose exec db sh -c 'echo bad >/data/rows; echo bad >/data/log'; compose fetch data");
+    ok("shoal backup restore shop_db");
+
+    let refused = run(&laptop, "compose up -d");
+    assert_ne!(refused.code, 0);
+    assert_has(&refused.err, &["a restore or a failover", "./data/log, ./data/rows"]);
+    assert_eq!(ok("compose fetch data >/dev/null; cat data/rows data/log"), "good\nbad");
+    ok("rm data/log; echo second >data/seed; compose up -d");
+    assert_eq!(ok("compose exec web sh -c 'cat /data/*'"), "good\nsecond");
 }
 
 #[test]
