@@ -95,7 +95,8 @@ pub(crate) fn warn_of_uncopied(
         if is_only_on_home && !is_listed && !is_written(&path, stack) {
             warnings.push(format!(
                 "WARNING: after a failover or a restore on another node, {} would read that node's {}: list {} in its \
-                 label {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
+                 label {SNAPSHOT_SKIP} if every node has it or another project writes to it, or else in {SNAPSHOT_BINDS}, \
+                 with which a restore also replaces it",
                 spec.name,
                 path.display(),
                 mount.target

@@ -4,6 +4,7 @@ use shoal_proto::model::{
     Activity, ActivityOutcome, CONFINED, ControlReply, ControlRequest, FAILOVER_AFTER, HOME, ProtectionRequest,
     SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, TaskState,
 };
+use shoal_syntax::label::{COMPOSE_CONTAINER, HOME_PATHS_ON};
 
 use super::group_moves::{SOURCE, STANDBY, TARGET, shop};
 use super::project::{Project, data, labelled, member, on};
@@ -192,6 +193,20 @@ fn a_failover_needs_a_choice_about_each_host_path() {
     it.swarm.shared = None;
     assert_has(&it.protect("s_db", FAILOVER, Activity::Failover).unwrap().message, "with all writes");
     it.expect_on(TARGET, 4);
+}
+
+#[test]
+fn a_failover_needs_a_choice_about_a_path_that_a_container_of_compose_reads() {
+    let mut services = shop();
+    services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
+    services[1].task.container.mounts.push(data("/srv/media:ro"));
+    let mut it = started(8, &services);
+    it.fresh_standby();
+    assert_eq!(it.problems(), "");
+    services[1].labels.insert(HOME_PATHS_ON.to_owned(), it.swarm.world.hosts[SOURCE.0].node.to_string());
+    services[1].task.container.labels.insert(COMPOSE_CONTAINER.to_owned(), "digest-0".to_owned());
+    it.up(&services);
+    assert_has(&it.protect("s_db", FORCED, Activity::Failover).unwrap_err(), "snapshots leave out /mnt/-srv-media");
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Confinement, MountKind, Protection, Switch, SwitchCause, SwitchStage, Tree};
-use shoal_syntax::label::{self, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
+use shoal_proto::model::{Confinement, MountKind, Protection, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree};
+use shoal_syntax::label::{self, COMPOSE_CONTAINER, HOME_PATHS_ON, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
 use crate::labels::backups::bind_source;
 use crate::limits::GROUP_TREES_MAX;
-use crate::store::mounts::data_paths;
+use crate::store::mounts::file_paths;
 use crate::volumes::advice::forget_command;
 use crate::volumes::groups::Group;
 use crate::volumes::protected::{ProtectedSlot, has_path, has_tree, is_up, protections_of};
@@ -79,7 +79,7 @@ impl<'a> ProtectedSlot<'a> {
                 // The trees have the expanded form of a template.
                 let is_template = source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
                 let is_settled = is_template || has_path(trees.iter(), source) || skipped.contains(&source);
-                !is_settled && data_paths(&spec.task).any(|path| path == source)
+                !is_settled && needs_copy(spec, source)
             })?;
             Some(format!(
                 "snapshots leave out {} of {}, so the group cannot change nodes: list it in that service's label \
@@ -130,4 +130,11 @@ impl<'a> ProtectedSlot<'a> {
         let is_partial = self.slots.is_group() && switch.cause == SwitchCause::Restore && !kept.is_empty();
         is_partial.then(|| format!("the backup lacks these, which keep their present data: {}", kept.join(", ")))
     }
+}
+
+/// Returns whether another node would lack the data of a host path. `shoal compose` ties a service to the node on which it
+/// has found the paths, so those that it only reads count too. Other services have always failed over without them.
+fn needs_copy(spec: &ServiceSpec, source: &str) -> bool {
+    let is_tied = spec.labels.contains_key(HOME_PATHS_ON) && spec.task.container.labels.contains_key(COMPOSE_CONTAINER);
+    file_paths(&spec.task).any(|path| path.source == source && (path.is_writable || is_tied))
 }
