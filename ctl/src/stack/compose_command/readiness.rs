@@ -2,6 +2,7 @@
 
 use shoal_api::types::{Service, Task, TaskState};
 use shoal_collections::{SortedMap, SortedSet};
+use shoal_compose::Stack;
 use shoal_plan::Names;
 use shoal_syntax::label::POST_START;
 
@@ -52,6 +53,31 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
     };
     let goals = services.iter().map(|service| (service.spec.name.clone(), goal_of(service))).collect();
     until_reached(client, stack, goals).await
+}
+
+/// Fails if one selected service needs another to be healthy, and that one is unhealthy. The managers check the condition
+/// only when they start a container, but Compose also does if the dependent is already running.
+pub(super) async fn check_dependencies(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
+    let mut needed = Names::new();
+    for written in stack.services.iter().filter(|service| selected.contains(&service.spec.name)) {
+        let service = Service { spec: written.spec.clone(), ..Service::default() };
+        for (name, condition) in order::conditions(&stack.name, &service) {
+            if condition == Condition::Healthy && selected.contains(&name) {
+                needed.insert(name);
+            }
+        }
+    }
+    if needed.is_empty() {
+        return Ok(());
+    }
+    let mut services = stack_services(client, &stack.name).await?;
+    services.retain(|service| needed.contains(&service.spec.name));
+    for container in Snapshot::fetch(client, &stack.name).await?.containers(&services) {
+        if container.state == State::Running && container.health() == Some(Health::Unhealthy) {
+            return Err(failure(client, container.service, &container.task, &container.name, "is unhealthy").await);
+        }
+    }
+    Ok(())
 }
 
 /// Waits until each service has reached its goal once.

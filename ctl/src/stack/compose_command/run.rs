@@ -12,6 +12,7 @@ use shoal_plan::one_off::{self, Parent};
 use shoal_plan::{Intent, Meaning, SwarmFacts};
 
 use super::access::ProcessFlags;
+use super::readiness;
 use crate::container::check_terminal;
 use crate::error::Error;
 use crate::flags::pair::environment;
@@ -85,7 +86,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     }
     let intent = Intent {
         meaning: Meaning::Compose,
-        selected: Some(selected),
+        selected: Some(selected.clone()),
         one_off: Some(template.clone()),
         uses_checkout: args.use_checkout,
         ..Intent::default()
@@ -107,10 +108,12 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
             "upgrade them, or run `shoal compose up --detach` and omit --entrypoint",
         ));
     }
-    let outcome = match release_changes(client, &stack, deploy, prepared).await {
-        Ok(()) => run_task(client, &parent, &spec).await,
-        Err(error) => Err(error),
+    let start = async {
+        release_changes(client, &stack, deploy, prepared).await?;
+        readiness::check_dependencies(client, &stack, &selected).await?;
+        run_task(client, &parent, &spec).await
     };
+    let outcome = start.await;
     if uses_template {
         // If it stays, it has no tasks.
         drop(client.delete(format!("/services/{template}"), "remove the service").done().await);

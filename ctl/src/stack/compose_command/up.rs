@@ -184,7 +184,13 @@ pub(super) async fn up(
     }
     let stack = &selection.stack.name;
     match then {
-        Then::Return => release(client, deploy, &selection, stop_seconds).await?,
+        Then::Return => {
+            let starts_containers = !deploy.intent.leaves_stopped && !deploy.release.dry_run;
+            release(client, deploy, &selection, stop_seconds).await?;
+            if starts_containers {
+                readiness::check_dependencies(client, &selection.stack, &selection.selected).await?;
+            }
+        }
         Then::Wait(goal) => {
             release(client, deploy, &selection, stop_seconds).await?;
             wait::within(health_seconds, stack, readiness::until_ready(client, stack, &selection.selected, goal))

@@ -86,6 +86,15 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
     project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &format!("{image}-mistyped")));
     assert_has(&project.shoal("compose up -d").err, &["-mistyped of service", "was not found"]);
     assert_eq!(project.tasks(), before);
+
+    project.write("compose.yaml", &UNHEALTHY_FILE.replace("IMAGE", &image));
+    project.shoal("compose exec db rm /ready").ok();
+    project.shell("until shoal compose ps db | grep -q '(unhealthy)'; do sleep 0.1; done").ok();
+    for command in ["compose up -d", "compose run --rm app true"] {
+        let failed = project.shoal(command);
+        assert!(failed.code != 0 && failed.err.contains("is unhealthy"), "{command}: {}", failed.err);
+    }
+    project.shoal("compose run --rm --no-deps app true").ok();
 }
 
 const HOOK_FILE: &str = "
