@@ -9,6 +9,7 @@ use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
 use crate::facts::{Found, Input};
 use crate::refusal::Refusal;
+use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 
 /// Checks one path that the stack has no data for yet. `volumes` may be the stack's copies.
@@ -32,6 +33,28 @@ pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], n
              it again; then, or if the two are unrelated, add --use-checkout",
             old.display()
         ),
+    ))
+}
+
+/// Refuses to fill a path that a service already mounts, and that the copy lacks because it comes from an earlier backup.
+/// The checkout may have the very data that the restore was meant to replace.
+pub(crate) fn check_restored(input: Input<'_>, update: &CopyUpdate) -> Option<Refusal> {
+    let volume = &update.volume;
+    let record = volume.record(input.swarm)?;
+    if update.recovered_at.is_none() || input.intent.uses_checkout {
+        return None;
+    }
+    let is_recorded = |path: &Path| record.paths.keys().any(|inner| path.starts_with(volume.local_path(inner)));
+    let writable = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
+    let mut mounted = writable.map(|mount| volume.mounted_path(mount));
+    let lacking = mounted.find(|path| update.paths.contains_key(path) && !is_recorded(path))?;
+    Some(Refusal::new(
+        format!(
+            "a restore or a failover has taken the swarm's copy back to a time before {} was mounted",
+            Directory::of(input.stack).relative(&lacking).display()
+        ),
+        "mount the paths of that time again; or, to fill this one with the files here, run `shoal compose up --detach \
+         --use-checkout`",
     ))
 }
 

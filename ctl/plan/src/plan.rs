@@ -99,6 +99,7 @@ impl<'a> Plan<'a> {
             Self { transfers, input, refreshed, held, uses, decisions, host_paths, lacking_host_path, socket_group };
         refusals.extend(plan.check_copies_are_reachable());
         let copies = existing_copies(input, &plan.uses);
+        refusals.extend(plan.transfers.copies.iter().filter_map(|update| moved_paths::check_restored(input, update)));
         let new_written = plan.new_paths().filter(|path| plan.uses.is_written(path));
         refusals.extend(new_written.filter_map(|path| moved_paths::check(input, &plan.uses, &copies, path)));
         if refusals.is_empty() { Ok(plan) } else { Err(refusals) }
@@ -147,10 +148,7 @@ impl<'a> Plan<'a> {
             let is_recorded =
                 |path: &PathBuf| volume.record(swarm).is_some_and(|it| it.paths.contains_key(&volume.key(path)));
             let is_mounted = |path: &PathBuf| volume.deployed_mounts(swarm).any(|it| volume.mounted_path(it) == *path);
-            // A backup may be older than a mount.
-            let is_held =
-                move |path: &PathBuf| is_recorded(path) || (is_mounted(path) && update.recovered_at.is_none());
-            update.outermost_paths().filter(move |path| !volume.is_old() && !is_held(path))
+            update.outermost_paths().filter(move |path| !volume.is_old() && !is_recorded(path) && !is_mounted(path))
         })
     }
 

@@ -298,6 +298,19 @@ fn a_read_only_bind_that_a_failover_would_leave_behind_causes_a_warning() {
 }
 
 #[test]
+fn a_path_that_a_restored_copy_lacks_is_filled_only_on_request() {
+    let renamed = "db: {volumes: [./conf:/d]}";
+    let mut world = World::elsewhere();
+    world.up(DB);
+    let backup = world.swarm.copies[0].clone();
+    world.up(renamed);
+    world.swarm.copies[0] = CopyOnNode { recovered_at: Some(Default::default()), ..backup };
+    assert!(world.up(renamed).ends_with("before ./conf was mounted"));
+    world.intent.uses_checkout = true;
+    assert_eq!(world.up(renamed), "shop_files-project:files/conf");
+}
+
+#[test]
 fn a_renamed_directory_does_not_start_without_its_data() {
     let renamed = "db: {volumes: [./dbdata:/d]}";
     let mut world = World::elsewhere();
