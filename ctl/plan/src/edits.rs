@@ -6,8 +6,9 @@
 
 mod inference;
 mod overwrite;
+mod recovery;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_collections::{IndirectSort, SortedMap, SortedSet};
@@ -15,7 +16,7 @@ use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 pub use self::inference::infer_record;
 pub use self::overwrite::{Fetch, parts_of};
 use crate::directory::Directory;
-use crate::limits::FILES_NAMED_MAX;
+use crate::limits::{FILES_NAMED_MAX, ORIGINS_MAX};
 use crate::refusal::Refusal;
 use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
 use crate::transfers::CopyUpdate;
@@ -44,6 +45,8 @@ pub struct Outcome {
     /// The files that this checkout lacks, and that are not deleted because it may never have had them, or because they
     /// have a service's data.
     pub kept: Vec<String>,
+    /// The files that this checkout has as they were first sent, and that another has replaced since.
+    pub overridden: Vec<String>,
 }
 
 /// One checkout, and the record of one node's copy.
@@ -101,6 +104,7 @@ impl<'a> Comparison<'a> {
         for path in self.known_paths() {
             let found = remote.get(path);
             match self.change(path) {
+                Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}
@@ -114,7 +118,7 @@ impl<'a> Comparison<'a> {
         }
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
-        outcome.record.recovered_at = self.update.recovered_at;
+        self.reconcile(&mut outcome.record);
         outcome.record.drop_empty_files();
         Ok(outcome.in_order())
     }
@@ -230,21 +234,26 @@ impl<'a> Comparison<'a> {
             && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
             && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
         let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
-        (is_changed_there || is_reverted || self.predates_recovery(path)) && !is_found(wanted)
+        let is_in_doubt = is_reverted || self.predates_recovery(path) || self.overwrites_in_passing(path);
+        (is_changed_there || is_in_doubt) && !is_found(wanted)
     }
 
-    /// Returns whether a restore or a failover may have undone the change. The record has then forgotten that it was
-    /// fetched or sent, and sending it now would mix two states of the service's data.
-    fn predates_recovery(&self, path: &str) -> bool {
-        let Some(recovered_at) = self.update.recovered_at else { return false };
-        let is_earlier = match self.change(path) {
-            Change::Edited(file) => file.changed_at <= recovered_at.0.unix_timestamp_nanos(),
-            // A deletion has no time, so only those that the first command finds are in doubt.
-            Change::Deleted => self.record.recovered_at != Some(recovered_at),
-            Change::None | Change::Missing => false,
-        };
-        let mut mounted = Path::new(path).ancestors().filter_map(|parent| self.record.paths.get(parent.to_str()?));
-        is_earlier && mounted.any(|mounted| mounted.is_written)
+    /// Returns whether another checkout has sent the file, and the command releases no service that mounts it.
+    fn overwrites_in_passing(&self, path: &str) -> bool {
+        let local = self.update.volume.local_path(path);
+        let mut mounted = local.ancestors().filter(|parent| self.update.paths.contains_key(*parent));
+        let is_released = mounted.any(|parent| !self.update.unreleased.contains(parent));
+        let is_of_other = |sent: &Version| !sent.checkout.is_empty() && sent.checkout != self.update.checkout;
+        !is_released && !self.has_own_version(path) && self.sent(path).is_some_and(is_of_other)
+    }
+
+    /// Returns whether the file is unedited here, while another checkout has sent a version that stays in the copy.
+    fn is_overridden(&self, path: &str) -> bool {
+        let Some(file) = self.local.get(path).filter(|_| !self.has_own_version(path)) else { return false };
+        let others: Vec<&Version> =
+            self.record.files.get(path).into_iter().flat_map(FileRecord::own_versions).collect();
+        let has_same_content = |version: &&Version| version.state.has_same_content(&file.state);
+        others.iter().any(|version| version.is_from_user) && !others.iter().any(has_same_content)
     }
 
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
@@ -260,7 +269,7 @@ impl<'a> Comparison<'a> {
         }
         let known = outcome.record.files.entry(path.to_owned()).or_default();
         match known.own.get_mut(&self.update.checkout) {
-            Some(own) => *own = Some(self.own_version(file, &new)),
+            Some(own) => *own = Some(Version { is_from_user: true, ..self.own_version(file, &new) }),
             None => known.sent = Some(self.version(file)),
         }
     }
@@ -292,7 +301,11 @@ impl<'a> Comparison<'a> {
         for (path, mounted) in &self.update.paths {
             let known = record.paths.entry(self.update.volume.key(path)).or_default();
             known.is_written |= mounted.is_written;
-            mounted.origins.iter().for_each(|origin| known.add_origin(origin));
+            for origin in &mounted.origins {
+                known.origins.retain(|other| other != origin);
+                known.origins.push(origin.clone());
+            }
+            known.origins.drain(..known.origins.len().saturating_sub(ORIGINS_MAX));
         }
     }
 
@@ -305,7 +318,12 @@ impl<'a> Comparison<'a> {
     }
 
     fn version(&self, file: &LocalFile) -> Version {
-        Version { state: file.state.clone(), checkout: self.update.checkout.clone(), stamp: file.stamp.clone() }
+        Version {
+            state: file.state.clone(),
+            checkout: self.update.checkout.clone(),
+            stamp: file.stamp.clone(),
+            is_from_user: false,
+        }
     }
 
     /// `in_copy` has the file's owner in the swarm.
@@ -323,8 +341,8 @@ impl<'a> Comparison<'a> {
                     self.list(paths)
                 ),
                 format!(
-                    "to keep the swarm's version, run `shoal compose fetch {first}`, and move away any file that the swarm \
-                     lacks; to overwrite it, run `shoal compose replace {first}`; both also take a directory"
+                    "to keep the swarm's version, run `shoal compose fetch {first}`; to overwrite it, run `shoal \
+                     compose replace {first}`; both also take a directory"
                 ),
             );
         }

@@ -50,7 +50,7 @@ pub use ports::describe_homes;
 pub use refusal::Refusal;
 pub use secret_files::{EditedSecret, SecretName, protected_secrets, unedited_secrets};
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
-pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, SentRecord, Version};
+pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};
 pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, TOP, Transfers};
 
 #[cfg(test)]

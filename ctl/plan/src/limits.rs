@@ -16,3 +16,5 @@ pub(crate) const FILES_NAMED_MAX: usize = 10;
 pub(crate) const FETCHING_CHECKOUTS_MAX: usize = 8;
 /// The checkouts by which another stack recognizes a copied path, for the same reason.
 pub(crate) const ORIGINS_MAX: usize = 32;
+/// The comparisons that a record remembers after a restore. A checkout that it has forgotten is asked about its edits again.
+pub(crate) const RECONCILED_MAX: usize = 256;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use shoal_api::types::{FileState, Timestamp};
 use shoal_collections::SortedMap;
 
-use crate::limits::{FETCHING_CHECKOUTS_MAX, ORIGINS_MAX};
+use crate::limits::FETCHING_CHECKOUTS_MAX;
 
 /// The record's path in the volume.
 pub const RECORD_PATH: &str = ".shoal-sent.json";
@@ -23,9 +23,17 @@ pub struct SentRecord {
     /// [`FETCHING_CHECKOUTS_MAX`] still have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fetchers: Vec<String>,
-    /// The time of the last restore or failover after which edits have been sent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recovered_at: Option<Timestamp>,
+    /// The comparisons that have ended the doubt after a restore or a failover, the latest last.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reconciled: Vec<Reconciled>,
+}
+
+/// A checkout that has no changes in a path from before a restore or a failover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reconciled {
+    pub recovered_at: Timestamp,
+    pub checkout: String,
+    pub path: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,14 +44,6 @@ pub struct MountedPath {
     /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
     /// that directory.
     pub origins: Vec<String>,
-}
-
-impl MountedPath {
-    pub(crate) fn add_origin(&mut self, origin: &str) {
-        self.origins.retain(|known| known != origin);
-        self.origins.push(origin.to_owned());
-        self.origins.drain(..self.origins.len().saturating_sub(ORIGINS_MAX));
-    }
 }
 
 /// What a checkout is compared with, to find its edits of one path.
@@ -75,6 +75,9 @@ pub struct Version {
     /// Encodes the local file's inode, size and change time. While it is the same, the file need not be read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stamp: String,
+    /// For a checkout's [own version](FileRecord::own): that checkout has sent it, and not fetched it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_user: bool,
 }
 
 impl Version {

@@ -70,6 +70,8 @@ pub struct ImmutableTree {
 pub struct CopyUpdate {
     pub volume: CopyVolume,
     pub paths: SortedMap<PathBuf, MountedPath>,
+    /// Those of the paths that only get edits, because no released service mounts them.
+    pub unreleased: SortedSet<PathBuf>,
     /// The paths below those that live elsewhere.
     pub left_out: Vec<PathBuf>,
     /// A node may yet have to create the volume, so it needs an image of the paths.
@@ -88,6 +90,7 @@ impl CopyUpdate {
         Self {
             volume: volume.clone(),
             paths,
+            unreleased: SortedSet::new(),
             left_out: Vec::new(),
             needs_fill: false,
             checkout: checkout(input),
@@ -182,7 +185,14 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let elsewhere = decisions.iter().filter(|(path, storage)| !is_in_volume(storage) && has_state(path, storage, uses));
     let mut left_out: Vec<PathBuf> = elsewhere.map(|(path, _)| path.clone()).collect();
     left_out.retain(|other| paths.keys().any(|path| other.starts_with(path)));
-    (!paths.is_empty()).then(|| CopyUpdate { left_out, needs_fill, ..CopyUpdate::new(input, volume, paths) })
+    let unreleased =
+        own().filter(|(path, storage)| !is_needed(path, storage, uses)).map(|(path, _)| path.clone()).collect();
+    (!paths.is_empty()).then(|| CopyUpdate {
+        unreleased,
+        left_out,
+        needs_fill,
+        ..CopyUpdate::new(input, volume, paths)
+    })
 }
 
 /// Returns whether another checkout was the last to send the path. In Compose, its containers would not see this one's.
@@ -206,7 +216,7 @@ fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> boo
 }
 
 /// Names a local path by a directory above it that exists, so that the name survives a rename of that directory.
-pub(crate) fn origin(input: Input<'_>, path: &Path) -> Option<String> {
+fn origin(input: Input<'_>, path: &Path) -> Option<String> {
     origin_below(input, Directory::of(input.stack).base_of(path), path)
 }
 

@@ -66,6 +66,7 @@ impl<'a> Sender<'a> {
         let comparison = Comparison { directory: &self.disk.directory, update, record: &record, local: &local };
         let outcome = comparison.send(&remote.examine(comparison.paths_to_examine()).await?)?;
         warn_of_kept(&comparison, &outcome.kept);
+        warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
         let summary = comparison.list(&edited);
         Ok(PendingEdits { update, copy, outcome, summary })
@@ -167,6 +168,15 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
         warning += &format!("; `shoal compose replace {}` would delete that one", comparison.display(path).display());
     }
     note(&warning);
+}
+
+fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
+    let Some(first) = overridden.first() else { return };
+    note(&format!(
+        "WARNING: the swarm keeps another checkout's version of {}; `shoal compose replace {}` would send this one's",
+        comparison.list(overridden),
+        comparison.display(first).display()
+    ));
 }
 
 /// The node finds the conflicts that a comparison of single files cannot, such as a directory that became a symlink.

@@ -26,7 +26,7 @@ use crate::limits::PROJECT_FILE_HEAD_BYTES;
 use crate::output::console::note;
 use crate::transport::Client;
 
-/// The start of the name of the directory into which `compose fetch` downloads. An interruption leaves it behind.
+/// The start of the names of the directories into which `compose fetch` downloads, or sets local files aside.
 pub(super) const STAGING_PREFIX: &str = ".shoal-fetch-";
 
 const BLOCK_BYTES: u64 = 512;

@@ -9,7 +9,7 @@ use crate::copies::CopyVolume;
 use crate::directory::overlap;
 use crate::facts::Input;
 use crate::sent_record::{FileRecord, MountedPath, SentRecord, Version};
-use crate::transfers::{CopyUpdate, origin};
+use crate::transfers::CopyUpdate;
 
 /// What a fetch does to the checkout. The paths are those in the volume, and a directory comes before its entries.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -20,6 +20,9 @@ pub struct Fetch {
     pub deleted: Vec<String>,
     /// These have edits that the next `up` can send, so they stay as they are.
     pub unsent: Vec<String>,
+    /// These have changes from before a restore or a failover, which may exist nowhere else. They are moved to a directory
+    /// of their own first.
+    pub set_aside: Vec<String>,
 }
 
 /// Returns the parts of `volumes` that are at or below a local path.
@@ -44,8 +47,7 @@ pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<Co
             let writable = || volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
             let describe = |part: PathBuf| {
                 let is_written = writable().any(|mount| overlap(&part, &volume.mounted_path(mount)));
-                let origins = origin(input, &part).into_iter().collect();
-                (part, MountedPath { is_written, origins })
+                (part, MountedPath { is_written, ..MountedPath::default() })
             };
             let paths = parts.into_iter().map(describe).collect();
             updates.push(CopyUpdate { left_out, ..CopyUpdate::new(input, volume, paths) });
@@ -80,7 +82,9 @@ impl Comparison<'_> {
             }
             let known = outcome.record.files.entry(path.clone()).or_default();
             if self.is_restored(path, file) {
-                known.own.insert(checkout.clone(), Some(self.own_version(file, &new)));
+                known
+                    .own
+                    .insert(checkout.clone(), Some(Version { is_from_user: true, ..self.own_version(file, &new) }));
             } else {
                 known.own.remove(checkout);
                 known.sent = Some(self.version(file));
@@ -91,22 +95,9 @@ impl Comparison<'_> {
                 mounted.is_written = false;
             }
         }
-        self.record_origins(&mut outcome.record);
+        self.reconcile(&mut outcome.record);
         outcome.record.add_fetcher(checkout);
         outcome.in_order()
-    }
-
-    /// Makes this checkout the last sender of the mounted paths that contain the update's.
-    fn record_origins(&self, record: &mut SentRecord) {
-        for (part, MountedPath { origins, .. }) in &self.update.paths {
-            let Some(origin) = origins.last() else { continue };
-            let inner = self.update.volume.inner_path(part);
-            for (path, origin) in inner.ancestors().zip(Path::new(origin).ancestors()) {
-                if let Some(mounted) = record.paths.get_mut(&*path.to_string_lossy()) {
-                    mounted.add_origin(&origin.to_string_lossy());
-                }
-            }
-        }
     }
 
     /// Returns whether a replaced file may have a service's data, which another checkout's file must not overwrite. A file
@@ -141,6 +132,17 @@ impl Comparison<'_> {
                 Path::new(path).starts_with(edited)
                     && self.local.get(edited).is_none_or(|it| it.state.kind != FileKind::Directory)
             });
+            let differs = |local: &FileState| found.is_none_or(|found| !found.has_same_content(local));
+            if let Some(local) = local.filter(|local| differs(local))
+                && self.predates_recovery(path)
+            {
+                if local.kind != FileKind::Directory {
+                    fetch.set_aside.push(path.clone());
+                }
+                let list = if found.is_some() { &mut fetch.taken } else { &mut fetch.deleted };
+                list.push(path.clone());
+                continue;
+            }
             match (local, found) {
                 (None, None) => {}
                 (Some(local), Some(found)) if local.has_same_content(found) => {}
@@ -182,6 +184,7 @@ impl Comparison<'_> {
                 known.own.remove(checkout);
             }
         }
+        self.reconcile(&mut record);
         record.add_fetcher(checkout);
         record
     }

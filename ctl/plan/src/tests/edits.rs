@@ -1,7 +1,7 @@
 //! What an edit does to the swarm's copy.
 
 use shoal_api::types::{FileEdit, FileKind, FileState, Timestamp};
-use shoal_collections::SortedMap;
+use shoal_collections::{SortedMap, SortedSet};
 
 use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles, infer_record};
 use crate::limits::FETCHING_CHECKOUTS_MAX;
@@ -41,6 +41,7 @@ impl Copy {
         let update = CopyUpdate {
             volume: CopyVolume::new(&directory, &directory.path),
             paths: SortedMap::from([("/p/shop/data".into(), MountedPath::default())]),
+            unreleased: SortedSet::new(),
             left_out: Vec::new(),
             needs_fill: false,
             checkout: "first".to_owned(),
@@ -149,37 +150,74 @@ fn a_file_is_deleted_only_by_a_checkout_that_had_it() {
     assert_eq!(copy.files, files("ignored=1"));
 }
 
-#[test]
-fn changes_from_before_a_restore_are_not_sent_into_the_restored_data() {
-    let mut copy = Copy::filled_with("table=1 photo=1");
+/// Returns a copy that services write to, and that has just been restored.
+fn restored(text: &str) -> Copy {
+    let mut copy = Copy::filled_with(text);
     copy.record.paths.values_mut().for_each(|path| path.is_written = true);
     copy.update.recovered_at = Some(Timestamp::default());
-    let edited_at = |checkout: &str, changed_at: i128| {
-        let mut local = local(&files(checkout));
-        local.values_mut().for_each(|file| file.changed_at = changed_at);
-        local
-    };
-    let restored_at = Timestamp::default().0.unix_timestamp_nanos();
+    copy
+}
 
-    let earlier = edited_at("table=2 wal=2", restored_at - 1);
-    let problem = copy.send(&earlier).unwrap_err().problem;
-    assert!(problem.ends_with("which now differs in ./data/photo, ./data/table, ./data/wal"), "{problem}");
-    let fetch = copy.compare(&earlier).fetch(&states(&copy.files));
-    assert_eq!(fetch.taken, ["files/data/photo", "files/data/table"]);
-    assert_eq!(fetch.unsent, ["files/data/wal"]);
+/// `seconds` is the files' time, relative to the restore.
+fn modified_at(checkout: &str, seconds: i64) -> LocalFiles {
+    let mut local = local(&files(checkout));
+    local.values_mut().for_each(|file| file.state.modified = Timestamp::default().0.unix_timestamp() + seconds);
+    local
+}
 
-    copy.send(&edited_at("table=3 photo=1", restored_at + 1)).unwrap();
-    copy.send(&edited_at("table=3", restored_at + 1)).unwrap();
+#[test]
+fn changes_from_before_a_restore_are_conflicts_until_a_fetch_sets_them_aside() {
+    let mut copy = restored("table=1 photo=1");
+    for seconds in [-1, 1] {
+        let problem = copy.send(&modified_at("table=2 wal=2", seconds)).unwrap_err().problem;
+        assert!(problem.ends_with("which now differs in ./data/photo, ./data/table, ./data/wal"), "{problem}");
+    }
+    let mut checkout = files("table=2 wal=2");
+    let fetch = copy.compare(&local(&checkout)).fetch(&states(&copy.files));
+    assert_eq!(fetch.set_aside, ["files/data/table", "files/data/wal"]);
+    copy.fetch(&mut checkout);
+    assert_eq!(checkout, copy.files);
+
+    copy.send(&modified_at("table=3", -1)).unwrap();
     assert_eq!(copy.files, files("table=3"));
 }
 
 #[test]
-fn replacing_a_file_makes_its_checkout_the_last_sender_of_the_directory() {
+fn after_a_restore_each_checkout_is_reconciled_with_each_path() {
+    let mut copy = restored("conf=1 photo=1");
+    copy.update.paths = SortedMap::from([("/p/shop/data/conf".into(), MountedPath::default())]);
+    copy.up(&files("conf=1")).unwrap();
+    copy.update.paths = SortedMap::from([("/p/shop/data".into(), MountedPath::default())]);
+    copy.up(&files("conf=1")).unwrap_err();
+
+    copy.use_checkout("copied");
+    copy.send(&modified_at("conf=1 photo=1 wal=2", -1)).unwrap_err();
+    copy.use_checkout("cloned");
+    copy.send(&modified_at("conf=2 photo=1", 1)).unwrap();
+    assert_eq!(copy.files, files("conf=2 photo=1"));
+}
+
+#[test]
+fn a_command_that_releases_no_user_of_a_file_does_not_undo_another_checkouts_version() {
     let mut copy = Copy::filled_with("a=1");
-    let part = MountedPath { origins: vec!["second/data/a".to_owned()], ..MountedPath::default() };
-    copy.update.paths = SortedMap::from([("/p/shop/data/a".into(), part)]);
+    copy.use_checkout("second");
+    copy.up(&files("a=2")).unwrap();
+    copy.use_checkout("first");
+    copy.update.unreleased.insert("/p/shop/data".into());
+    copy.up(&files("a=1")).unwrap_err();
+    copy.update.unreleased.clear();
+    copy.up(&files("a=1")).unwrap();
+}
+
+#[test]
+fn a_file_that_another_checkout_has_replaced_is_named_if_it_differs() {
+    let mut copy = Copy::filled_with("a=1");
     copy.replace(&files("a=2"));
-    assert_eq!(copy.record.paths["files/data"].origins, ["second/data"]);
+    copy.use_checkout("second");
+    for (checkout, count) in [("a=1", 1), ("a=2", 0)] {
+        let outcome = copy.compare(&local(&files(checkout))).send(&states(&copy.files)).unwrap();
+        assert_eq!((outcome.edits.len(), outcome.overridden.len()), (0, count));
+    }
 }
 
 #[test]

@@ -194,6 +194,7 @@ impl<'a> Copies<'a> {
         }
         let comparison = Comparison { directory, update, record: &record, local: &local };
         let fetch = comparison.fetch(&found);
+        set_aside(&comparison, &fetch.set_aside)?;
         apply(&fetch, update, &downloads)?;
         drop(downloads);
         let now = self.disk.local_files(update, &record)?;
@@ -261,6 +262,25 @@ impl Drop for Download {
             note(&format!("WARNING: failed to remove {}: {error}", self.staging.display()));
         }
     }
+}
+
+/// Moves local files to a new directory in the project, which is never sent.
+fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let name = format!("{STAGING_PREFIX}set-aside-{:08x}", RandomState::new().hash_one(0) as u32);
+    let directory = comparison.directory.path.join(&name);
+    note(&format!("Moving the local version of {} to ./{name}", comparison.list(paths)));
+    for path in paths {
+        let local = comparison.update.volume.local_path(path);
+        let base = comparison.directory.base_of(&local);
+        let aside = directory.join(local.strip_prefix(base).unwrap_or(Path::new(path)));
+        let parent = aside.parent().unwrap_or(&directory);
+        fs::create_dir_all(parent).map_err(Error::file("create", parent))?;
+        fs::rename(&local, &aside).map_err(Error::file("move", &local))?;
+    }
+    Ok(())
 }
 
 fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
