@@ -210,6 +210,19 @@ fn a_failover_needs_a_choice_about_a_path_that_a_container_of_compose_reads() {
 }
 
 #[test]
+fn a_standby_copy_gets_a_new_volume_before_its_interval_has_passed() {
+    let mut services = shop();
+    services[0].labels.insert(STANDBY.to_owned(), "1h".to_owned());
+    let mut it = started(8, &services);
+    it.swarm.run_until("there is a standby copy", |tables| tables.protections().any(|it| it.standby.is_some()));
+    services[1].task.container.mounts.push(data("added"));
+    it.up(&services);
+    it.swarm.run_for(seconds(10));
+    let standby = it.swarm.tables().unwrap().protections().find_map(|it| it.standby.as_ref()).unwrap();
+    assert!(standby.point.trees.iter().any(|tree| tree.name() == "added"), "{standby:?}");
+}
+
+#[test]
 fn a_deployers_labels_reach_no_other_stack() {
     let mut own = labelled(member("web", &["shared"]), CONFINED, "true,shared");
     own = labelled(labelled(own, STANDBY, "2s"), FAILOVER_AFTER, "1s");

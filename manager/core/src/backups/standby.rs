@@ -15,7 +15,7 @@ use crate::constraint::satisfies_all;
 use crate::limits::{DATA_JOBS_MAX, PROTECTION_RETRY_MAX, STANDBY_PATIENCE};
 use crate::predicates::is_live;
 use crate::reconcile::scheduler::{check_room, label_value};
-use crate::volumes::protected::{ProtectedSlot, check_node, is_up};
+use crate::volumes::protected::{ProtectedSlot, check_node, has_tree, is_up};
 
 /// The node labels that define failure domains, after those of the service's placement preferences. Widest first.
 const DOMAIN_LABELS: [&str; 4] =
@@ -29,10 +29,14 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     retire_unwanted(draft);
     let (Some(settings), Ok(home)) = (draft.slot.settings.standby, draft.snapshot_node()) else { return };
     let is_starting = |task: &Task| is_live(task) && task.node == Some(home) && task.status.state < TaskState::Running;
+    // The task may have yet to create its volumes.
+    let has_started = !draft.slot.tasks.iter().any(|task| is_starting(task));
     let is_due = match &draft.record.standby {
-        Some(standby) => draft.now >= standby.point.at + settings.interval,
-        // The task may have yet to create its volumes.
-        None => !draft.slot.tasks.iter().any(|task| is_starting(task)),
+        Some(Standby { point, .. }) => {
+            let lacks_tree = || draft.slot.trees_on(home).iter().any(|tree| !has_tree(&point.trees, tree.name()));
+            draft.now >= point.at + settings.interval || (has_started && lacks_tree())
+        }
+        None => has_started,
     };
     if !is_due || !draft.may_begin(Activity::Standby, PROTECTION_RETRY_MAX.max(settings.interval)) {
         return;
