@@ -13,6 +13,8 @@ use crate::store::{Slot, Tables};
 
 /// Begins the status error of a task that keeps running although its health check fails.
 const UNHEALTHY: &str = "unhealthy";
+/// Begins the status error of a task whose program has run.
+const EXITED: &str = "task: ";
 /// Begins the status error of a task that its node has stopped because a `post_start` command failed.
 const POST_START_FAILED: &str = "task: post_start failed";
 
@@ -30,7 +32,7 @@ pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
             continue;
         }
         match slot.last_exit() {
-            Some(task) if was_started(task) && !task.status.error.starts_with(POST_START_FAILED) => count += 1,
+            Some(task) if has_completed_start(task) => count += 1,
             Some(task) => return Readiness::Failed(task_failure(task)),
             None => {
                 if let Some(task) = slot.live().find(|task| !task.status.error.is_empty()) {
@@ -53,6 +55,13 @@ pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
         Some(cause) => Readiness::Failed(cause),
         None => Readiness::Pending(format!("{count}/{wanted} started{obstacle}")),
     }
+}
+
+/// Judges a task that has ended. A container whose program could not be executed has an exit code too.
+fn has_completed_start(task: &Task) -> bool {
+    let error = &task.status.error;
+    let has_run_program = was_started(task) && (error.is_empty() || error.starts_with(EXITED));
+    has_run_program && !error.starts_with(POST_START_FAILED)
 }
 
 /// Returns whether a dependency meets its condition, in a release that began at `since`.
