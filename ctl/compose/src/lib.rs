@@ -138,6 +138,8 @@ pub struct StackService {
     pub build: Option<Build>,
     /// It is a job only because another service waits for it to complete.
     pub is_implied_job: bool,
+    /// The full names of the dependencies that have `required: false`.
+    pub optional_dependencies: SortedSet<String>,
     pub pull: Pull,
     /// It belongs to a project, and has neither `restart` nor `deploy`.
     pub lacks_restart: bool,
@@ -251,6 +253,7 @@ fn convert(
         let mut service = StackService { pre_start, build, is_implied_job, has_order, has_rollback_order, ..service };
         service.spec.task_template.container_spec.get_or_insert_default().labels.extend(hook_labels);
         order::set_label(&name, &mut service.spec, &dependencies, context.stack);
+        service.optional_dependencies = order::optional(&late_keys[&name]["depends_on"], context.stack);
         service.lacks_restart = without_restart.contains(&name);
         security::set_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
         if context.dialect.is_atomic() {

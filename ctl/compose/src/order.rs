@@ -81,6 +81,13 @@ pub(super) fn read(
     Ok(all)
 }
 
+/// Returns the full names of the services that a `depends_on` lists with `required: false`.
+pub(super) fn optional(depends_on: &Value, stack: &str) -> SortedSet<String> {
+    let is_optional = |options: &Value| options["required"] == false || flag(&options["required"]) == Some(false);
+    let entries = depends_on.as_object().into_iter().flatten();
+    entries.filter(|(_, options)| is_optional(options)).map(|(key, _)| service_name(stack, key)).collect()
+}
+
 /// Returns a chain of dependencies from one service to another.
 fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
     let mut open = vec![(from, from.to_owned())];

@@ -55,29 +55,36 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
     until_reached(client, stack, goals).await
 }
 
-/// Fails if one selected service needs another to be healthy, and that one is unhealthy. The managers check the condition
-/// only when they start a container, but Compose also does if the dependent is already running.
-pub(super) async fn check_dependencies(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
-    let mut needed = Names::new();
+/// Waits until the selected services' dependencies are healthy or have completed, as their conditions say. The managers
+/// check a condition only when they start the dependent, but Compose also does if that is already running.
+pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
+    let mut goals = SortedMap::new();
     for written in stack.services.iter().filter(|service| selected.contains(&service.spec.name)) {
         let service = Service { spec: written.spec.clone(), ..Service::default() };
         for (name, condition) in order::conditions(&stack.name, &service) {
-            if condition == Condition::Healthy && selected.contains(&name) {
-                needed.insert(name);
+            let goal = match condition {
+                Condition::Healthy => Goal::HealthyOrCompleted,
+                Condition::Completed => Goal::Completed,
+            };
+            if selected.contains(&name) && !written.optional_dependencies.contains(&name) {
+                goals.insert(name, goal);
             }
         }
     }
-    if needed.is_empty() {
+    if goals.is_empty() {
         return Ok(());
     }
-    let mut services = stack_services(client, &stack.name).await?;
-    services.retain(|service| needed.contains(&service.spec.name));
-    for container in Snapshot::fetch(client, &stack.name).await?.containers(&services) {
-        if container.state == State::Running && container.health() == Some(Health::Unhealthy) {
-            return Err(failure(client, container.service, &container.task, &container.name, "is unhealthy").await);
-        }
-    }
-    Ok(())
+    // A service that sleeps, or whose node is down, would keep the command waiting without end.
+    let services = stack_services(client, &stack.name).await?;
+    let containers = Snapshot::fetch(client, &stack.name).await?.containers(&services);
+    let can_answer =
+        |container: &&Container<'_>| container.state != State::Unreachable && !is_asleep(container.service);
+    goals.retain(|name, _| containers.iter().filter(can_answer).any(|container| container.service.spec.name == *name));
+    until_reached(client, &stack.name, goals).await
+}
+
+fn is_asleep(service: &Service) -> bool {
+    service.spec.mode.replicated.is_some() && service.service_status.is_some_and(|status| status.desired_tasks == 0)
 }
 
 /// Waits until each service has reached its goal once.

@@ -110,7 +110,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     }
     let start = async {
         release_changes(client, &stack, deploy, prepared).await?;
-        readiness::check_dependencies(client, &stack, &selected).await?;
+        readiness::await_conditions(client, &stack, &selected).await?;
         run_task(client, &parent, &spec).await
     };
     let outcome = start.await;

@@ -188,7 +188,8 @@ pub(super) async fn up(
             let starts_containers = !deploy.intent.leaves_stopped && !deploy.release.dry_run;
             release(client, deploy, &selection, stop_seconds).await?;
             if starts_containers {
-                readiness::check_dependencies(client, &selection.stack, &selection.selected).await?;
+                let conditions = readiness::await_conditions(client, &selection.stack, &selection.selected);
+                wait::within(health_seconds, stack, conditions).await?;
             }
         }
         Then::Wait(goal) => {

@@ -95,6 +95,39 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
         assert!(failed.code != 0 && failed.err.contains("is unhealthy"), "{command}: {}", failed.err);
     }
     project.shoal("compose run --rm --no-deps app true").ok();
+    let optional = UNHEALTHY_FILE.replace("service_healthy", "service_healthy, required: false");
+    project.write("compose.yaml", &optional.replace("IMAGE", &image));
+    project.shoal("compose up -d").ok();
+}
+
+const MIGRATION_FILE: &str = "
+services:
+  migrate: {image: IMAGE, command: COMMAND}
+  app:
+    image: IMAGE
+    init: true
+    command: [sleep, 1d]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+";
+
+#[test]
+fn up_fails_for_a_migration_beside_a_running_app_and_for_a_missing_program() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    let image = registry.push_shell("shell", "1");
+    let up = |file: &str| {
+        project.write("compose.yaml", &file.replace("IMAGE", &image));
+        project.shoal("compose up -d")
+    };
+    up(&MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'exit 0']")).ok();
+    for (file, reason) in [
+        (MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'sleep 1; exit 3']"), "(3)"),
+        ("services: {other: {image: IMAGE, command: [missing]}}".to_owned(), "executable file not found"),
+    ] {
+        let failed = up(&file);
+        assert!(failed.code == 1 && failed.err.contains(reason), "{file}: {}", failed.err);
+    }
 }
 
 const HOOK_FILE: &str = "
