@@ -45,7 +45,7 @@ pub struct Outcome {
     /// The files that this checkout lacks, and that are not deleted because it may never have had them, or because they
     /// have a service's data.
     pub kept: Vec<String>,
-    /// The files that this checkout has as they were first sent, and that another has replaced since.
+    /// The files that this checkout has in an earlier version, which another has replaced since.
     pub overridden: Vec<String>,
 }
 
@@ -247,13 +247,12 @@ impl<'a> Comparison<'a> {
         !is_released && !self.has_own_version(path) && self.sent(path).is_some_and(is_of_other)
     }
 
-    /// Returns whether the file is unedited here, while another checkout has sent a version that stays in the copy.
+    /// Returns whether the file counts as unedited only because it equals a version that has since been replaced.
     fn is_overridden(&self, path: &str) -> bool {
-        let Some(file) = self.local.get(path).filter(|_| !self.has_own_version(path)) else { return false };
-        let others: Vec<&Version> =
-            self.record.files.get(path).into_iter().flat_map(FileRecord::own_versions).collect();
-        let has_same_content = |version: &&Version| version.state.has_same_content(&file.state);
-        others.iter().any(|version| version.is_from_user) && !others.iter().any(has_same_content)
+        let Some((file, record)) = self.local.get(path).zip(self.record.files.get(path)) else { return false };
+        let versions = record.sent.iter().chain(record.own_versions());
+        let mut equal = versions.filter(|version| version.state.has_same_content(&file.state)).peekable();
+        equal.peek().is_some() && equal.all(|version| version.is_superseded)
     }
 
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
@@ -269,9 +268,10 @@ impl<'a> Comparison<'a> {
         }
         let known = outcome.record.files.entry(path.to_owned()).or_default();
         match known.own.get_mut(&self.update.checkout) {
-            Some(own) => *own = Some(Version { is_from_user: true, ..self.own_version(file, &new) }),
+            Some(own) => *own = Some(self.own_version(file, &new)),
             None => known.sent = Some(self.version(file)),
         }
+        known.supersede(&new);
     }
 
     /// A service often takes over its files when it starts, and must still be able to write to them after an edit. A fetch
@@ -322,7 +322,7 @@ impl<'a> Comparison<'a> {
             state: file.state.clone(),
             checkout: self.update.checkout.clone(),
             stamp: file.stamp.clone(),
-            is_from_user: false,
+            is_superseded: false,
         }
     }
 

@@ -60,6 +60,13 @@ pub struct FileRecord {
 }
 
 impl FileRecord {
+    /// Records that a checkout has sent the file in this state.
+    pub(crate) fn supersede(&mut self, sent: &FileState) {
+        for version in self.sent.iter_mut().chain(self.own.values_mut().flatten()) {
+            version.is_superseded = !version.state.has_same_content(sent);
+        }
+    }
+
     pub(crate) fn own_versions(&self) -> impl Iterator<Item = &Version> {
         self.own.values().flatten()
     }
@@ -75,9 +82,9 @@ pub struct Version {
     /// Encodes the local file's inode, size and change time. While it is the same, the file need not be read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stamp: String,
-    /// For a checkout's [own version](FileRecord::own): that checkout has sent it, and not fetched it.
+    /// Another checkout has since sent other content, which this version must not overwrite unasked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_from_user: bool,
+    pub is_superseded: bool,
 }
 
 impl Version {

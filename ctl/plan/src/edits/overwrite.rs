@@ -82,13 +82,12 @@ impl Comparison<'_> {
             }
             let known = outcome.record.files.entry(path.clone()).or_default();
             if self.is_restored(path, file) {
-                known
-                    .own
-                    .insert(checkout.clone(), Some(Version { is_from_user: true, ..self.own_version(file, &new) }));
+                known.own.insert(checkout.clone(), Some(self.own_version(file, &new)));
             } else {
                 known.own.remove(checkout);
                 known.sent = Some(self.version(file));
             }
+            known.supersede(&new);
         }
         if !self.update.paths.values().any(|part| part.is_written) {
             for (_, mounted) in outcome.record.paths.iter_mut().filter(|(path, _)| self.covers(path)) {
@@ -169,7 +168,8 @@ impl Comparison<'_> {
                 let overwritten = self.local.get(path).filter(|before| !before.state.has_same_content(&file.state));
                 known.sent = overwritten.map(|before| self.version(before));
             }
-            if known.sent.as_ref().is_some_and(|sent| self.is_same(file, sent)) {
+            if let Some(sent) = known.sent.as_mut().filter(|sent| self.is_same(file, sent)) {
+                sent.is_superseded = false;
                 known.own.remove(checkout);
             } else {
                 known.own.insert(checkout.clone(), Some(self.own_version(file, found)));

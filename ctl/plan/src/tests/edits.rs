@@ -218,6 +218,13 @@ fn a_file_that_another_checkout_has_replaced_is_named_if_it_differs() {
         let outcome = copy.compare(&local(&files(checkout))).send(&states(&copy.files)).unwrap();
         assert_eq!((outcome.edits.len(), outcome.overridden.len()), (0, count));
     }
+    copy.update.paths = SortedMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
+    copy.replace(&files("a=3"));
+    for (checkout, text, count) in [("first", "a=2", 1), ("fresh", "a=2", 1), ("second", "a=3", 0)] {
+        copy.use_checkout(checkout);
+        let outcome = copy.compare(&local(&files(text))).send(&states(&copy.files)).unwrap();
+        assert_eq!((outcome.edits.len(), outcome.overridden.len()), (0, count), "{checkout}");
+    }
 }
 
 #[test]
