@@ -125,7 +125,7 @@ impl Swarm {
 
 fn exited(state: TaskState, code: i32, now: Timestamp) -> TaskStatus {
     let exit = Some(TaskExit { code, oom_killed: false });
-    TaskStatus { exit, error: format!("exit {code}"), ..TaskStatus::new(state, "", now) }
+    TaskStatus { exit, error: format!("task: exit {code}"), ..TaskStatus::new(state, "", now) }
 }
 
 /// Returns a service of the stack `s` that is not restarted.
