@@ -13,8 +13,9 @@ use super::observation::{Observation, Observer, parse_output, poll, read_tree, w
 use super::recording::{RecordedStep, Recording, SETTLE_TIMEOUT, check_process_ended};
 use super::steps::{Command, ComposeCommand, Intent};
 
-/// How long a name may take to reach every node.
-const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a name may take to reach every node. It must allow a second attempt after a query that got no answer, which
+/// takes ten seconds.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(20);
 /// A message may name only some of the files, but advice that is followed this often leads nowhere.
 const REFUSALS_PER_STEP_MAX: usize = 6;
 
