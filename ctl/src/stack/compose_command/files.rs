@@ -274,8 +274,8 @@ fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error>
     note(&format!("Moving the local version of {} to ./{name}", comparison.list(paths)));
     for path in paths {
         let local = comparison.update.volume.local_path(path);
-        let base = comparison.directory.base_of(&local);
-        let aside = directory.join(local.strip_prefix(base).unwrap_or(Path::new(path)));
+        // Only the paths in the volume are unique: `./a` and `../a` must not overwrite each other.
+        let aside = directory.join(path);
         let parent = aside.parent().unwrap_or(&directory);
         fs::create_dir_all(parent).map_err(Error::file("create", parent))?;
         fs::rename(&local, &aside).map_err(Error::file("move", &local))?;

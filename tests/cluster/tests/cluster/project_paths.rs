@@ -108,7 +108,7 @@ fn data_that_was_fetched_after_a_backup_is_not_sent_into_the_restored_copy() {
     let refused = run(&laptop, "compose up -d");
     assert_ne!(refused.code, 0);
     assert_has(&refused.err, &["a restore or a failover", "./data/log, ./data/rows"]);
-    assert_eq!(ok("compose fetch data >/dev/null; cat data/rows .shoal-fetch-*/data/*"), "good\nbad\nbad");
+    assert_eq!(ok("compose fetch data >/dev/null; cat data/rows .shoal-fetch-*/files/data/*"), "good\nbad\nbad");
     ok("echo second >data/seed; compose up -d");
     assert_eq!(ok("compose exec web sh -c 'cat /data/*'"), "good\nsecond");
 }
