@@ -234,12 +234,12 @@ impl<'a> Comparison<'a> {
             && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
             && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
         let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
-        let is_in_doubt = is_reverted || self.predates_recovery(path) || self.overwrites_in_passing(path);
+        let is_in_doubt = is_reverted || self.predates_recovery(path) || self.is_owned_by_other_checkout(path);
         (is_changed_there || is_in_doubt) && !is_found(wanted)
     }
 
     /// Returns whether another checkout has sent the file, and the command releases no service that mounts it.
-    fn overwrites_in_passing(&self, path: &str) -> bool {
+    fn is_owned_by_other_checkout(&self, path: &str) -> bool {
         let local = self.update.volume.local_path(path);
         let mut mounted = local.ancestors().filter(|parent| self.update.paths.contains_key(*parent));
         let is_released = mounted.any(|parent| !self.update.unreleased.contains(parent));

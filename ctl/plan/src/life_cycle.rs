@@ -145,7 +145,7 @@ pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<Str
 /// Covers all that Compose would recreate the container for. The contents of mounted files are not part of that.
 fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     let mut task = spec.task_template.clone();
-    // It then has a policy only while the profile of a service that waits for it is active.
+    // Its policy is then implied by a dependent's `depends_on`, and would change with the active profiles.
     if written.lacks_restart {
         task.restart_policy = None;
     }

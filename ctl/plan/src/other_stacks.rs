@@ -28,7 +28,7 @@ pub struct UnreachableCopy {
     pub is_deployed: bool,
 }
 
-/// What is known of the other stacks' copies.
+/// The other stacks' copies, by whether their records could be read.
 #[derive(Clone, Debug, Default)]
 pub struct OtherCopies {
     pub readable: Vec<OtherCopy>,

@@ -23,7 +23,7 @@ pub struct SentRecord {
     /// [`FETCHING_CHECKOUTS_MAX`] still have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fetchers: Vec<String>,
-    /// The comparisons that have ended the doubt after a restore or a failover, the latest last.
+    /// The checkouts that have been compared with the copy since its last restore or failover, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reconciled: Vec<Reconciled>,
 }

@@ -129,8 +129,8 @@ impl<'a> Uses<'a> {
 }
 
 fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a [Refreshed]) -> Vec<Candidate<'a>> {
-    // A mount that the files have made writable is not, until its service is released. Moving the path to a volume
-    // before that could move the service away from its container's files.
+    // A mount that the files have made writable stays read-only until its service is released. Moving the path to a
+    // volume before that could move the service away from its container's files.
     let stays_read_only = |service: &str, target: &str, source: &Path| {
         refreshed.iter().any(|it| it.spec.name == service && it.is_read_only(input, target, &normalize(source)))
     };

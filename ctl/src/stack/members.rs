@@ -63,7 +63,7 @@ pub(super) async fn stack_services(client: &Client, stack: &str) -> Result<Vec<S
     client.get("/services", "list the services").query("status", "true").filters(&stack_filters(stack)).fetch().await
 }
 
-/// Fails if the stack is hidden from the user, for whom it would otherwise seem to have no services.
+/// Fails if the user's roles do not cover the stack. The lists of objects are filtered, so it would seem empty.
 pub(super) async fn check_visible(client: &Client, stack: &str) -> Result<(), Error> {
     if !client.is_user() {
         return Ok(());

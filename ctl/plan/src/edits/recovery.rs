@@ -1,8 +1,8 @@
 //! Keeps a checkout's earlier changes out of a copy that a restore or a failover has replaced.
 //!
-//! The record is in the copy, so it goes back in time too. What was fetched, sent or deleted since then looks like an edit,
-//! and sending it would mix two states of a service's data. Such a change is a conflict, until the checkout has been
-//! reconciled with the path: by a `fetch`, a `replace`, or a command that finds no conflict.
+//! The record of sent files is stored in the copy, so it is restored too. Later fetches, edits and deletions then look like
+//! new edits, and sending them would mix two states of a service's data. Such a change is a conflict until the checkout has
+//! been reconciled with the path: by a `fetch`, a `replace`, or a command that finds no conflict.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ impl Comparison<'_> {
         let is_reconciled = self.record.reconciled.iter().any(|it| {
             it.recovered_at == recovered_at && it.checkout == *checkout && Path::new(path).starts_with(&it.path)
         });
-        // Many tools renew a file's time. It decides only for the other checkouts, such as the fresh ones of a pipeline.
+        // Many tools reset a file's modification time, so only a checkout that the record does not know is judged by it.
         let was_in_use = self.record.fetchers.contains(checkout)
             || self.sent(written).is_some_and(|sent| sent.checkout == *checkout);
         !is_reconciled && (was_in_use || is_older)

@@ -86,7 +86,7 @@ fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
     )
 }
 
-/// Only the user can give up a home.
+/// Refuses `--use-checkout` for data on another node, and says how to change nodes.
 fn other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
     let Input { stack, swarm, .. } = input;
     let node = holder.bind.node.as_deref().unwrap_or_default();

@@ -55,8 +55,8 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
     until_reached(client, stack, goals).await
 }
 
-/// Waits until the selected services' dependencies are healthy or have completed, as their conditions say. The managers
-/// check a condition only when they start the dependent, but Compose also does if that is already running.
+/// Waits for the `depends_on` conditions of the selected services. The managers check a condition only when they start
+/// the dependent service, but Compose also checks it if that service is already running.
 pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
     let mut goals = SortedMap::new();
     for written in stack.services.iter().filter(|service| selected.contains(&service.spec.name)) {

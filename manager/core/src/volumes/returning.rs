@@ -1,8 +1,8 @@
 //! Protects a service's data when a rollback or a revert returns it to an earlier spec.
 //!
 //! The earlier spec may name another host directory, such as that of the checkout from which the stack was released
-//! before. That is what a user wants who has just chosen the wrong one, so it is allowed. But the user is told, and the
-//! service does not start on an empty directory if the earlier one has been moved away.
+//! before. This is allowed, because it is how a user undoes a wrong `--use-checkout`. But a stack's rollback prints a
+//! warning, and the service does not start on an empty directory if the earlier one has been moved away.
 
 use std::path::Path;
 
