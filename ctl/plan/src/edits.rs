@@ -100,6 +100,7 @@ impl<'a> Comparison<'a> {
             ));
         }
         let mut outcome = Outcome { record: self.record.clone(), ..Outcome::default() };
+        let undone = self.changes_before_recovery(remote);
         let mut conflicts = Vec::new();
         for path in self.known_paths() {
             let found = remote.get(path);
@@ -108,10 +109,13 @@ impl<'a> Comparison<'a> {
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}
-                change if self.is_conflict(path, change, found) => conflicts.push(path.clone()),
+                change if self.is_conflict(path, change, found, &undone) => conflicts.push(path.clone()),
                 Change::Edited(file) => self.apply_edit(path, file, found, &mut outcome),
                 Change::Deleted => apply_deletion(path, found, &mut outcome),
             }
+        }
+        if conflicts.iter().any(|path| undone.contains(path)) {
+            return Err(self.conflict_after_recovery(&conflicts));
         }
         if !conflicts.is_empty() {
             return Err(self.conflict(&conflicts));
@@ -221,8 +225,15 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns whether a service has changed the path too, and in another way.
-    fn is_conflict(&self, path: &str, change: Change<'_>, found: Option<&FileState>) -> bool {
+    /// Returns whether a service has changed the path too, and in another way. `undone` has the
+    /// [changes before a recovery](Self::changes_before_recovery).
+    fn is_conflict(
+        &self,
+        path: &String,
+        change: Change<'_>,
+        found: Option<&FileState>,
+        undone: &SortedSet<&String>,
+    ) -> bool {
         let is_found = |state: Option<&FileState>| match (found, state) {
             (Some(found), Some(state)) => found.has_same_content(state),
             (None, None) => true,
@@ -234,7 +245,7 @@ impl<'a> Comparison<'a> {
             && self.sent(path).zip(wanted).is_some_and(|(sent, wanted)| sent.state.has_same_content(wanted))
             && self.base(path).zip(wanted).is_none_or(|(base, wanted)| !base.state.has_same_content(wanted));
         let is_changed_there = !is_found(self.base(path).map(|base| &base.state));
-        let is_in_doubt = is_reverted || self.predates_recovery(path) || self.is_owned_by_other_checkout(path);
+        let is_in_doubt = is_reverted || undone.contains(path) || self.is_owned_by_other_checkout(path);
         (is_changed_there || is_in_doubt) && !is_found(wanted)
     }
 
@@ -331,21 +342,21 @@ impl<'a> Comparison<'a> {
         Version { state: FileState { uid: in_copy.uid, gid: in_copy.gid, ..file.state.clone() }, ..self.version(file) }
     }
 
+    fn conflict_after_recovery(&self, paths: &[String]) -> Refusal {
+        let first = self.display(&paths[0]);
+        let first = first.display();
+        Refusal::new(
+            format!("a restore or a failover has replaced the swarm's data, which now differs in {}", self.list(paths)),
+            format!(
+                "to keep the swarm's version, run `shoal compose fetch {first}`; to overwrite it, run `shoal compose \
+                 replace {first}`; both also take a directory"
+            ),
+        )
+    }
+
     fn conflict(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
-        if paths.iter().any(|path| self.predates_recovery(path)) {
-            return Refusal::new(
-                format!(
-                    "a restore or a failover has replaced the swarm's data, which now differs in {}",
-                    self.list(paths)
-                ),
-                format!(
-                    "to keep the swarm's version, run `shoal compose fetch {first}`; to overwrite it, run `shoal \
-                     compose replace {first}`; both also take a directory"
-                ),
-            );
-        }
         let is_unknown = self.update.volume.is_old() && paths.iter().any(|path| self.base(path).is_none());
         let problem = if is_unknown {
             "changed here, and may have changed in the swarm"

@@ -116,6 +116,7 @@ impl Comparison<'_> {
     #[must_use]
     pub fn fetch(&self, remote: &RemoteFiles) -> Fetch {
         let mut fetch = Fetch::default();
+        let undone = self.changes_before_recovery(remote);
         let mut paths = self.known_paths();
         paths.extend(remote.keys().filter(|path| self.covers(path)));
         for path in paths {
@@ -125,7 +126,7 @@ impl Comparison<'_> {
             let is_named = self.is_named(path);
             let may_be_new = self.base(path).is_none_or(|base| *base == Version::unknown() && !is_named);
             let is_edited = matches!(change, Change::Edited(_) | Change::Deleted);
-            let is_unsent = is_edited && !is_named && !self.is_conflict(path, change, found);
+            let is_unsent = is_edited && !is_named && !self.is_conflict(path, change, found, &undone);
             // An edit has put a file or a symlink in place of the directory above it.
             let is_obstructed = fetch.unsent.iter().any(|edited| {
                 Path::new(path).starts_with(edited)
@@ -133,7 +134,7 @@ impl Comparison<'_> {
             });
             let differs = |local: &FileState| found.is_none_or(|found| !found.has_same_content(local));
             if let Some(local) = local.filter(|local| differs(local))
-                && self.predates_recovery(path)
+                && undone.contains(path)
             {
                 if local.kind != FileKind::Directory {
                     fetch.set_aside.push(path.clone());

@@ -6,32 +6,58 @@
 
 use std::path::Path;
 
-use super::{Change, Comparison};
+use shoal_api::types::{FileKind, Timestamp};
+use shoal_collections::SortedSet;
+
+use super::{Change, Comparison, LocalFile, RemoteFiles};
 use crate::limits::RECONCILED_MAX;
 use crate::sent_record::{Reconciled, SentRecord};
 
-impl Comparison<'_> {
-    /// Returns whether a restore or a failover may have undone the checkout's change of the path.
-    pub(super) fn predates_recovery(&self, path: &str) -> bool {
-        let Some(recovered_at) = self.update.recovered_at else { return false };
+impl<'a> Comparison<'a> {
+    /// Returns the paths whose change in this checkout a restore or a failover may have undone.
+    pub(super) fn changes_before_recovery(&self, remote: &RemoteFiles) -> SortedSet<&'a String> {
+        let Some(recovered_at) = self.update.recovered_at else { return SortedSet::new() };
         let checkout = &self.update.checkout;
-        let is_older = match self.change(path) {
-            Change::Edited(file) => file.state.modified <= recovered_at.0.unix_timestamp(),
-            Change::Deleted => true,
-            Change::None | Change::Missing => return false,
-        };
+        let fetched_files = self.local.iter().filter(|(path, file)| self.is_created_by_service(path, file, remote));
+        let fetched_mounts: SortedSet<&str> = fetched_files.filter_map(|(path, _)| self.written_mount(path)).collect();
+        let mut undone = SortedSet::new();
+        for path in self.known_paths() {
+            let is_older = match self.change(path) {
+                Change::Edited(file) => file.state.modified <= recovered_at.0.unix_timestamp(),
+                Change::Deleted => true,
+                Change::None | Change::Missing => continue,
+            };
+            let Some(mount) = self.written_mount(path) else { continue };
+            // Many tools reset a file's modification time, so it decides only if nothing else shows an earlier use.
+            let was_in_use = self.record.fetchers.contains(checkout)
+                || fetched_mounts.contains(mount)
+                || self.sent(mount).is_some_and(|sent| sent.checkout == *checkout);
+            if (was_in_use || is_older) && !self.is_reconciled(path, recovered_at) {
+                undone.insert(path);
+            }
+        }
+        undone
+    }
+
+    /// Returns the innermost mounted path at or above `path` that a service could write to.
+    fn written_mount<'p>(&self, path: &'p str) -> Option<&'p str> {
         let mut parents = Path::new(path).ancestors().filter_map(Path::to_str);
-        let Some(written) = parents.find(|parent| self.record.paths.get(*parent).is_some_and(|it| it.is_written))
-        else {
+        parents.find(|parent| self.record.paths.get(*parent).is_some_and(|mounted| mounted.is_written))
+    }
+
+    /// Returns whether the file came from the swarm. It shows a fetch that the restored record cannot know of.
+    fn is_created_by_service(&self, path: &str, file: &LocalFile, remote: &RemoteFiles) -> bool {
+        if file.state.kind == FileKind::Directory || self.sent(path).is_some() {
             return false;
-        };
-        let is_reconciled = self.record.reconciled.iter().any(|it| {
-            it.recovered_at == recovered_at && it.checkout == *checkout && Path::new(path).starts_with(&it.path)
-        });
-        // Many tools reset a file's modification time, so only a checkout that the record does not know is judged by it.
-        let was_in_use = self.record.fetchers.contains(checkout)
-            || self.sent(written).is_some_and(|sent| sent.checkout == *checkout);
-        !is_reconciled && (was_in_use || is_older)
+        }
+        let was_fetched_earlier = self.record.files.get(path).is_some_and(|record| !record.own.is_empty());
+        was_fetched_earlier || remote.contains_key(path)
+    }
+
+    fn is_reconciled(&self, path: &str, recovered_at: Timestamp) -> bool {
+        let of_recovery = self.record.reconciled.iter().filter(|it| it.recovered_at == recovered_at);
+        let mut of_checkout = of_recovery.filter(|it| it.checkout == self.update.checkout);
+        of_checkout.any(|it| Path::new(path).starts_with(&it.path))
     }
 
     /// Records that the checkout's further changes of the update's paths are edits.

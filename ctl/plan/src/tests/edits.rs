@@ -198,6 +198,17 @@ fn after_a_restore_each_checkout_is_reconciled_with_each_path() {
 }
 
 #[test]
+fn after_a_restore_a_file_of_a_service_shows_that_an_unknown_checkout_has_fetched() {
+    let mut copy = restored("conf=1");
+    copy.files.extend(files("table=1"));
+    copy.use_checkout("copied");
+    let problem = copy.send(&modified_at("conf=1 table=1 wal=2", 1)).unwrap_err().problem;
+    assert!(problem.ends_with("which now differs in ./data/wal"), "{problem}");
+    copy.use_checkout("cloned");
+    copy.send(&modified_at("conf=1 added=2", 1)).unwrap();
+}
+
+#[test]
 fn a_command_that_releases_no_user_of_a_file_does_not_undo_another_checkouts_version() {
     let mut copy = Copy::filled_with("a=1");
     copy.use_checkout("second");
