@@ -36,22 +36,31 @@ pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], n
     ))
 }
 
-/// Refuses to fill a path that a service already mounts, and that the copy lacks because it comes from an earlier backup.
-/// The checkout may have the very data that the restore was meant to replace.
+/// Refuses to fill a path that the copy may lack only because it comes from an earlier backup. The checkout may have the
+/// very data that the restore was meant to replace.
 pub(crate) fn check_restored(input: Input<'_>, update: &CopyUpdate) -> Option<Refusal> {
     let volume = &update.volume;
     let record = volume.record(input.swarm)?;
-    if update.recovered_at.is_none() || input.intent.uses_checkout {
+    let recovered_at = update.recovered_at?;
+    if input.intent.uses_checkout {
         return None;
     }
     let is_recorded = |path: &Path| record.paths.keys().any(|inner| path.starts_with(volume.local_path(inner)));
-    let writable = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
-    let mut mounted = writable.map(|mount| volume.mounted_path(mount));
-    let lacking = mounted.find(|path| update.paths.contains_key(path) && !is_recorded(path))?;
+    let is_deployed = |path: &Path| {
+        let mut writable = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
+        writable.any(|mount| volume.mounted_path(mount) == path)
+    };
+    // After `down`, no service shows what was mounted. A path is then new only if a command has succeeded without it.
+    let is_first_command = record.reconciled.iter().all(|it| it.recovered_at != recovered_at);
+    let has_files = |path: &Path| !matches!(input.disk.find(path), Found::Nothing | Found::EmptyDirectory);
+    let (lacking, _) = update.paths.iter().find(|(path, mounted)| {
+        let may_have_been_mounted = is_deployed(path) || (is_first_command && mounted.is_written && has_files(path));
+        may_have_been_mounted && !is_recorded(path)
+    })?;
     Some(Refusal::new(
         format!(
             "a restore or a failover has taken the swarm's copy back to a time before {} was mounted",
-            Directory::of(input.stack).relative(&lacking).display()
+            Directory::of(input.stack).relative(lacking).display()
         ),
         "mount the paths of that time again; or, to fill this one with the files here, run `shoal compose up --detach \
          --use-checkout`",

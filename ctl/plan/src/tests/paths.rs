@@ -306,6 +306,8 @@ fn a_path_that_a_restored_copy_lacks_is_filled_only_on_request() {
     world.up(renamed);
     world.swarm.copies[0] = CopyOnNode { recovered_at: Some(Default::default()), ..backup };
     assert!(world.up(renamed).ends_with("before ./conf was mounted"));
+    world.down();
+    assert!(world.up(renamed).ends_with("before ./conf was mounted"));
     world.intent.uses_checkout = true;
     assert_eq!(world.up(renamed), "shop_files-project:files/conf");
 }
