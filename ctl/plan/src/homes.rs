@@ -15,7 +15,7 @@ pub(crate) use self::socket::SocketGroup;
 use crate::directory::{normalize, overlap};
 use crate::facts::{Input, SwarmFacts};
 use crate::held_binds::{HeldBind, HeldBinds};
-use crate::host_paths::{Location, found_paths, is_socket_or_device, is_system_path};
+use crate::host_paths::{Location, found_paths, is_socket_or_device, is_system_path, may_hold_data};
 use crate::ports::{bound_ports, node_with_address};
 use crate::spec::{
     binds, container, has_home, is_spread, most_tasks, mounts, refuses_home, source_path, volume_device,
@@ -73,13 +73,10 @@ pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, bound: BoundP
     None
 }
 
-/// Warns of each read-only path that only the service's home is known to have, if the service can be recovered on another
-/// node. The managers report the writable ones. `is_of_project` recognizes a bind of a project's path.
-pub(crate) fn warn_of_uncopied(
-    spec: &ServiceSpec,
-    stack: &Stack,
-    is_of_project: &dyn Fn(&Mount) -> bool,
-) -> Vec<String> {
+/// Warns of each read-only path of a service that is tied to a node's paths, if it can be recovered on another node. The
+/// managers apply the same rule when that happens, and report the writable paths.
+pub(crate) fn warn_of_uncopied(spec: &ServiceSpec, input: Input<'_>) -> Vec<String> {
+    let stack = input.stack;
     let mut labels = stack.services.iter().map(|service| &service.spec.labels);
     let can_be_recovered = labels.any(|labels| labels.contains_key(STANDBY) || labels.contains_key(BACKUP_TO));
     if !can_be_recovered || !spec.labels.contains_key(HOME_PATHS_ON) {
@@ -90,9 +87,8 @@ pub(crate) fn warn_of_uncopied(
     let mut warnings = Vec::new();
     for mount in binds(spec).filter(|mount| mount.read_only) {
         let path = source_path(mount);
-        let is_only_on_home = is_of_project(mount) || found_paths(spec).contains(&path);
         let is_listed = listed.contains(&path.as_path()) || listed.contains(&Path::new(&mount.target));
-        if is_only_on_home && !is_listed && !is_written(&path, stack) {
+        if may_hold_data(&path, input.disk) && !is_listed && !is_written(&path, stack) {
             warnings.push(format!(
                 "WARNING: after a failover or a restore on another node, {} would read that node's {}: list {} in its \
                  label {SNAPSHOT_SKIP} if every node has it or another project writes to it, or else in {SNAPSHOT_BINDS}, \

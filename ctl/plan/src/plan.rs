@@ -324,7 +324,7 @@ impl<'a> Plan<'a> {
             held: &self.held,
         };
         notes.extend(homes::set_labels(spec, input, bound));
-        notes.extend(homes::warn_of_uncopied(spec, input.stack, &|mount| self.uses.path_of(mount).is_some()));
+        notes.extend(homes::warn_of_uncopied(spec, input));
         mounter.allow_creation(spec, &self.held);
     }
 

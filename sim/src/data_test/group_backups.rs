@@ -210,6 +210,20 @@ fn a_failover_needs_a_choice_about_a_path_that_a_container_of_compose_reads() {
 }
 
 #[test]
+fn a_failover_warns_of_a_path_that_another_service_reads_at_its_home() {
+    let mut services = shop();
+    services[0].labels.insert(STANDBY.to_owned(), "2s".to_owned());
+    services[1].task.container.mounts.push(data("/srv/media:ro"));
+    let mut it = started(8, &services);
+    services[1].labels.insert(HOME_PATHS_ON.to_owned(), it.swarm.world.hosts[SOURCE.0].node.to_string());
+    it.up(&services);
+    it.fresh_standby();
+    it.swarm.shared = None;
+    let outcome = it.protect("s_db", FAILOVER, Activity::Failover).unwrap();
+    assert_has(&format!("{outcome:?}"), "/mnt/-srv-media of s_web was not copied");
+}
+
+#[test]
 fn a_standby_copy_gets_a_new_volume_before_its_interval_has_passed() {
     let mut services = shop();
     services[0].labels.insert(STANDBY.to_owned(), "1h".to_owned());

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Confinement, MountKind, Protection, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree};
-use shoal_syntax::label::{self, COMPOSE_CONTAINER, HOME_PATHS_ON, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
+use shoal_proto::model::{
+    Confinement, Mount, MountKind, Protection, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree,
+};
+use shoal_syntax::label::{self, COMPOSE_CONTAINER, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
 use crate::labels::backups::bind_source;
 use crate::limits::GROUP_TREES_MAX;
-use crate::store::mounts::file_paths;
+use crate::store::mounts::{data_paths, paths_read_at_home};
 use crate::volumes::advice::forget_command;
 use crate::volumes::groups::Group;
 use crate::volumes::protected::{ProtectedSlot, has_path, has_tree, is_up, protections_of};
@@ -65,6 +67,29 @@ impl<'a> ProtectedSlot<'a> {
                 "snapshots leave out service {name}, which a deployer's labels cannot act on: ask an administrator to set them"
             ));
         }
+        let (spec, mount) = self.unlisted_binds(needs_copy).into_iter().next()?;
+        Some(format!(
+            "snapshots leave out {} of {}, so the group cannot change nodes: list it in that service's label \
+             {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
+            mount.target, spec.name
+        ))
+    }
+
+    /// Names the paths that members now read from their new node, although they did not keep the group from moving.
+    pub(super) fn read_from_new_node(&self, switch: &Switch) -> Option<String> {
+        if switch.from == Some(switch.to.node) {
+            return None;
+        }
+        let (spec, mount) = self.unlisted_binds(is_read_at_home).into_iter().next()?;
+        Some(format!(
+            "{} of {} was not copied, and shows the files of the new node: list it in that service's label \
+             {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
+            mount.target, spec.name
+        ))
+    }
+
+    /// Returns the members' bind mounts that are neither copied nor skipped, and whose source `matters`.
+    fn unlisted_binds(&self, matters: fn(&ServiceSpec, &str) -> bool) -> Vec<(&ServiceSpec, &Mount)> {
         let mut skipped = Vec::new();
         for spec in self.specs() {
             let listed = label::entries(&spec.labels, SNAPSHOT_SKIP);
@@ -72,21 +97,20 @@ impl<'a> ProtectedSlot<'a> {
             skipped.extend(mounts.filter_map(|mount| listed.iter().find_map(|path| bind_source(mount, path))));
         }
         let trees = self.trees();
-        self.specs().find_map(|spec| {
+        let mut unlisted = Vec::new();
+        for spec in self.specs() {
             let listed = label::entries(&spec.labels, SNAPSHOT_BINDS);
-            let mount = spec.task.container.mounts.iter().find(|mount| {
-                let MountKind::Bind { source, .. } = &mount.kind else { return false };
+            for mount in &spec.task.container.mounts {
+                let MountKind::Bind { source, .. } = &mount.kind else { continue };
                 // The trees have the expanded form of a template.
                 let is_template = source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
                 let is_settled = is_template || has_path(trees.iter(), source) || skipped.contains(&source);
-                !is_settled && needs_copy(spec, source)
-            })?;
-            Some(format!(
-                "snapshots leave out {} of {}, so the group cannot change nodes: list it in that service's label \
-                 {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
-                mount.target, spec.name
-            ))
-        })
+                if !is_settled && matters(spec, source) {
+                    unlisted.push((spec, mount));
+                }
+            }
+        }
+        unlisted
     }
 
     /// Checks that a switch to another node leaves no member and none of their data behind.
@@ -132,9 +156,14 @@ impl<'a> ProtectedSlot<'a> {
     }
 }
 
-/// Returns whether another node would lack the data of a host path. `shoal compose` ties a service to the node on which it
-/// has found the paths, so those that it only reads count too. Other services have always failed over without them.
+/// Returns whether the service must not start on another node without the data of a host path. For a path that it only
+/// reads, that holds under `shoal compose`. Other services have always failed over without those, and get a warning.
 fn needs_copy(spec: &ServiceSpec, source: &str) -> bool {
-    let is_tied = spec.labels.contains_key(HOME_PATHS_ON) && spec.task.container.labels.contains_key(COMPOSE_CONTAINER);
-    file_paths(&spec.task).any(|path| path.source == source && (path.is_writable || is_tied))
+    let is_written = data_paths(&spec.task).any(|path| path == source);
+    let is_of_compose = spec.task.container.labels.contains_key(COMPOSE_CONTAINER);
+    is_written || (is_of_compose && is_read_at_home(spec, source))
+}
+
+fn is_read_at_home(spec: &ServiceSpec, source: &str) -> bool {
+    paths_read_at_home(spec).any(|path| path == source)
 }

@@ -408,7 +408,11 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         }
     };
     draft.record.switch = None;
-    let warning = advice::join([left_on_source(draft, switch), draft.slot.not_restored(switch)]);
+    let warning = advice::join([
+        left_on_source(draft, switch),
+        draft.slot.not_restored(switch),
+        draft.slot.read_from_new_node(switch),
+    ]);
     let details = DataJobSuccess { warning, ..Default::default() };
     draft.succeed(switch.activity(), message, details);
 }

@@ -14,7 +14,7 @@ use crate::names::display_name;
 use crate::plan::tasks::next_task;
 use crate::predicates::is_live;
 use crate::reconcile::scheduler::check_room;
-use crate::store::mounts::{data_paths, file_paths, is_mounted, local_mounts};
+use crate::store::mounts::{data_paths, is_mounted, local_mounts, paths_read_at_home};
 use crate::store::{Slot, Tables};
 use crate::volumes::protected::{home_of_binds, is_being_renamed, switch_of};
 use crate::volumes::slot_set::{SlotSet, member_tasks, members};
@@ -48,13 +48,10 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
                  give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
             ));
         }
-        // `up` has found the service's paths on this node. The target may have other files under the same names.
-        let has_own_paths = tables.service_named(name).is_some_and(|it| it.spec.labels.contains_key(HOME_PATHS_ON));
-        if has_own_paths && let Some(path) = file_paths(&next.spec).next() {
+        if let Some(path) = tables.service_named(name).and_then(|service| paths_read_at_home(&service.spec).next()) {
             return Err(format!(
-                "a move does not copy the host path {} of {name}: copy the paths that it reads to the other node, and \
-                 run shoal service update --label-rm {HOME_PATHS_ON} {name}",
-                path.source
+                "a move does not copy the host path {path} of {name}: copy the paths that it reads to the other node, and \
+                 run shoal service update --label-rm {HOME_PATHS_ON} {name}"
             ));
         }
     }

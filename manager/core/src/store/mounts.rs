@@ -6,7 +6,7 @@ use shoal_proto::model::{
     Mount, MountKind, NodeDescription, NodeId, ServiceSpec, Task, TaskSpec, VolumeRecord, VolumeStorage,
 };
 use shoal_proto::template::{Budget, Scope, TaskContext, Template};
-use shoal_syntax::label::HOME_GROUP;
+use shoal_syntax::label::{HOME_GROUP, HOME_PATHS_ON};
 use shoal_syntax::namespaces::Namespaces;
 
 use super::Tables;
@@ -153,6 +153,13 @@ pub(crate) fn file_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> 
 /// Returns the host paths in which tasks may keep data.
 pub(crate) fn data_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
     file_paths(spec).filter(|path| path.is_writable).map(|path| path.source)
+}
+
+/// Returns the host paths that a service only reads, if `up` has tied it to a node for its paths. Another node may have
+/// other files under the same names.
+pub(crate) fn paths_read_at_home(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let is_tied = spec.labels.contains_key(HOME_PATHS_ON);
+    file_paths(&spec.task).filter(move |path| is_tied && !path.is_writable).map(|path| path.source)
 }
 
 /// Returns whether the spec writes to a named local volume, or to a host path that may hold data.

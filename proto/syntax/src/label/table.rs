@@ -191,7 +191,8 @@ table! {
     /// The bind mounts that snapshots include, by target or source. They must be directories.
     SNAPSHOT_BINDS = "shoal.snapshot.binds", [Service], User, Checked, 1/1,
         List("paths"), needs BACKUP_TO | STANDBY | HOME;
-    /// The targets of the other writable mounts that need no copy. An unlisted one is reported as a problem.
+    /// The targets of the other mounts that need no copy. An unlisted writable one is reported as a problem, and so is a
+    /// read-only bind mount that `shoal compose` has found on one node.
     SNAPSHOT_SKIP = "shoal.snapshot.skip", [Service], User, Allowed, 1/1,
         List("paths"), needs BACKUP_TO | STANDBY | HOME;
     /// Like `shoal.backup.command`, but also runs before each snapshot for the standby copy.
