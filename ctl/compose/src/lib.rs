@@ -140,6 +140,8 @@ pub struct StackService {
     pub is_implied_job: bool,
     /// The full names of the dependencies that have `required: false`.
     pub optional_dependencies: SortedSet<String>,
+    /// The full names of the dependencies that have `restart: true`.
+    pub restarts_with: SortedSet<String>,
     pub pull: Pull,
     /// It belongs to a project, and has neither `restart` nor `deploy`.
     pub lacks_restart: bool,
@@ -253,7 +255,9 @@ fn convert(
         let mut service = StackService { pre_start, build, is_implied_job, has_order, has_rollback_order, ..service };
         service.spec.task_template.container_spec.get_or_insert_default().labels.extend(hook_labels);
         order::set_label(&name, &mut service.spec, &dependencies, context.stack);
-        service.optional_dependencies = order::optional(&late_keys[&name]["depends_on"], context.stack);
+        let depends_on = &late_keys[&name]["depends_on"];
+        service.optional_dependencies = order::with_option(depends_on, context.stack, "required", false);
+        service.restarts_with = order::with_option(depends_on, context.stack, "restart", true);
         service.lacks_restart = without_restart.contains(&name);
         security::set_options(&path, &late_keys[&name]["security_opt"], &mut service.spec)?;
         if context.dialect.is_atomic() {

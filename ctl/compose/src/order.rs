@@ -32,7 +32,11 @@ pub(super) fn read(
         let path = format!("services.{name}.depends_on");
         let mut value = keys["depends_on"].clone();
         match shape::normalize_at(&path, &mut value, &DEPENDS_ON) {
-            Ok(unused) => ignored.extend(unused),
+            // A project's `restart` is applied or reported by the planner.
+            Ok(unused) => {
+                let is_planned = |key: &String| dialect == Dialect::Project && key.ends_with(".restart");
+                ignored.extend(unused.into_iter().filter(|key| !is_planned(key)));
+            }
             Err(problem) => {
                 problems.push(problem);
                 continue;
@@ -81,11 +85,11 @@ pub(super) fn read(
     Ok(all)
 }
 
-/// Returns the full names of the services that a `depends_on` lists with `required: false`.
-pub(super) fn optional(depends_on: &Value, stack: &str) -> SortedSet<String> {
-    let is_optional = |options: &Value| options["required"] == false || flag(&options["required"]) == Some(false);
+/// Returns the full names of the services for which a `depends_on` gives an option this value.
+pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: bool) -> SortedSet<String> {
+    let has_value = |options: &Value| options[option] == value || flag(&options[option]) == Some(value);
     let entries = depends_on.as_object().into_iter().flatten();
-    entries.filter(|(_, options)| is_optional(options)).map(|(key, _)| service_name(stack, key)).collect()
+    entries.filter(|(_, options)| has_value(options)).map(|(key, _)| service_name(stack, key)).collect()
 }
 
 /// Returns a chain of dependencies from one service to another.

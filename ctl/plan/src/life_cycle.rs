@@ -4,7 +4,8 @@
 //! generation that rises whenever Compose would recreate the container.
 
 use shoal_api::types::{
-    ReplicatedService, RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, Task, TaskState,
+    ReleaseRequest, ReplicatedService, RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, Task,
+    TaskState,
 };
 use shoal_collections::SortedMap;
 use shoal_compose::{Dialect, Stack, StackService};
@@ -13,7 +14,7 @@ use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
 use crate::anonymous;
 use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
-use crate::intent::{Intent, Meaning, Recreate};
+use crate::intent::{Intent, Meaning, Names, Recreate};
 use crate::refusal::Refusal;
 use crate::spec::{container, container_mut, has_home, is_bind, source_path};
 
@@ -207,4 +208,31 @@ pub(crate) fn start(spec: &mut ServiceSpec, input: Input<'_>) -> bool {
     let has_compose_life_cycle = input.intent.meaning == Meaning::Compose && ContainerIdentity::of(spec).is_some();
     let is_down = has_exited(deployed, input.swarm) || is_stopped(&deployed.spec);
     is_forced || (has_compose_life_cycle && is_down)
+}
+
+/// Restarts the selected services whose `depends_on` asks for that when a dependency is recreated. Returns a note for each
+/// service whose request has no effect.
+pub(crate) fn restart_dependents(request: &mut ReleaseRequest, input: Input<'_>) -> Vec<String> {
+    let mut recreated = Names::new();
+    for service in &request.services {
+        let Some(deployed) = input.swarm.deployed(&service.spec.name) else { continue };
+        if ContainerIdentity::of(&service.spec) != ContainerIdentity::of(deployed) {
+            recreated.insert(service.spec.name.clone());
+        }
+    }
+    let mut notes = Vec::new();
+    for written in input.stack.services.iter().filter(|service| input.is_selected(&service.spec.name)) {
+        let name = &written.spec.name;
+        if input.intent.meaning != Meaning::Compose && !written.restarts_with.is_empty() {
+            notes.push(format!("Ignoring `restart` in the depends_on of {name}, which only `shoal compose` applies"));
+            continue;
+        }
+        let has_new_dependency = written.restarts_with.iter().any(|dependency| recreated.contains(dependency));
+        let is_kept = input.swarm.deployed(name).is_some() && !recreated.contains(name);
+        let starts_anyway = request.options.recreate.contains(name);
+        if has_new_dependency && is_kept && !starts_anyway && !input.intent.leaves_stopped {
+            request.options.recreate.push(name.clone());
+        }
+    }
+    notes
 }

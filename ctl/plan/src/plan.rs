@@ -250,6 +250,7 @@ impl<'a> Plan<'a> {
                 request.options.recreate.push(service.spec.name.clone());
             }
         }
+        notes.extend(life_cycle::restart_dependents(request, input));
         request.external_volumes = external.into_iter().collect();
         // A service that the release prunes needs no edits.
         let stays = |name: &String| !request.prune || request.keep.contains(name);

@@ -104,6 +104,20 @@ fn an_exited_container_is_started_only_if_it_is_selected() {
 }
 
 #[test]
+fn a_service_restarts_with_a_recreated_dependency_if_it_asks_for_that() {
+    let dependents = "app: {depends_on: {db: {condition: service_started, restart: true}}}\nother: {depends_on: [db]}";
+    let mut world = World::on_node();
+    for (command, restarted) in [("first", &[][..]), ("first", &[]), ("second", &["shop_app"])] {
+        world.up(&format!("{dependents}\ndb: {{command: {command}}}"));
+        assert_eq!(world.request.options.recreate, restarted);
+    }
+    world.intent.meaning = Meaning::Swarm;
+    world.up(&format!("{dependents}\ndb: {{command: third}}"));
+    assert!(world.request.options.recreate.is_empty());
+    assert!(world.says("Ignoring `restart` in the depends_on of shop_app"));
+}
+
+#[test]
 fn no_start_leaves_only_new_containers_stopped() {
     let mut world = World::on_node();
     world.up(APP);
