@@ -43,4 +43,5 @@ pub(crate) use history::request_rollback;
 pub(crate) use load::{FileFlags, config, read_document};
 pub(crate) use release::revisions_path;
 use shoal_plan::select;
+pub(crate) use tree::STAGING_PREFIX;
 pub(crate) use up::{UpArgs, up};

@@ -14,6 +14,7 @@ use crate::archive::Packer;
 use crate::error::Error;
 use crate::input::{self, read_bounded};
 use crate::limits::SPEC_BYTES_MAX;
+use crate::stack::STAGING_PREFIX;
 
 #[derive(Debug, Default)]
 pub(super) struct Context {
@@ -128,7 +129,10 @@ pub(super) fn is_url(location: &str) -> bool {
 
 fn matcher(rules: Option<&str>) -> Result<Matcher, Error> {
     let invalid = |error| Error::usage(format!("invalid {IGNORE_FILE}: {error}"), "correct the pattern");
-    Matcher::new(&dockerignore::parse(rules.unwrap_or_default())).map_err(invalid)
+    // `compose fetch` sets files aside there, and their own paths may be ignored.
+    let mut patterns = vec![format!("{STAGING_PREFIX}*")];
+    patterns.extend(dockerignore::parse(rules.unwrap_or_default()));
+    Matcher::new(&patterns).map_err(invalid)
 }
 
 /// Only a missing file counts as no rules, because building without them could put secrets in an image.
@@ -178,6 +182,12 @@ mod tests {
         let (dockerfile, entries) = packed(&files, None);
         assert_eq!(dockerfile, "Dockerfile");
         assert_eq!(entries, [".dockerignore", "logs/keep", "src", "src/main", "Dockerfile"]);
+    }
+
+    #[test]
+    fn files_that_a_fetch_has_set_aside_are_not_sent() {
+        let (_, entries) = packed(&[("app/Dockerfile", ""), ("app/.shoal-fetch-set-aside-1/data/rows", "")], None);
+        assert_eq!(entries, ["Dockerfile"]);
     }
 
     #[test]

@@ -27,7 +27,7 @@ use crate::output::console::note;
 use crate::transport::Client;
 
 /// The start of the names of the directories into which `compose fetch` downloads, or sets local files aside.
-pub(super) const STAGING_PREFIX: &str = ".shoal-fetch-";
+pub(crate) const STAGING_PREFIX: &str = ".shoal-fetch-";
 
 const BLOCK_BYTES: u64 = 512;
 
