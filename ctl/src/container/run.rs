@@ -203,7 +203,13 @@ impl Foreground<'_> {
         tokio::select! {
             biased;
             exit = waiting.next::<ContainerWaitResponse>() => match exit? {
-                Some(exit) => Ok(u8::try_from(exit.status_code & 0xff).unwrap_or(EXIT_FAILED)),
+                Some(exit) => {
+                    // The request that starts a job returns before its container starts, so it cannot report this.
+                    if let Some(error) = exit.error.filter(|error| self.job.is_some() && !error.message.is_empty()) {
+                        note(&format!("The command did not start: {}", error.message));
+                    }
+                    Ok(u8::try_from(exit.status_code & 0xff).unwrap_or(EXIT_FAILED))
+                }
                 None => Err(Error::Body { action: WAIT, source: "the daemon closed the connection".into() }),
             },
             true = is_detached => Ok(EXIT_SUCCESS),

@@ -31,6 +31,7 @@ fn only_down_with_volumes_deletes_the_data() {
     project.shoal("compose up -d").ok();
     assert_eq!(project.shell("echo row | shoal compose exec -T db sh -c 'cat >/data/rows; exit 7'").code, 7);
     assert_eq!(project.shoal("compose run --rm --entrypoint cat tool /data/rows").ok(), "row");
+    assert_has(&project.shoal("compose run --rm --entrypoint missing tool").err, &["executable file not found"]);
 
     project.shoal("compose stop").ok();
     assert_eq!(project.shoal("compose ps -a --format {{.Service}}:{{.State}}:{{.Node}}").ok(), "db:exited:host2");
