@@ -4,9 +4,10 @@ mod import;
 mod logs;
 mod pause;
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
-use shoal_collections::SortedSet;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::escape;
@@ -133,8 +134,8 @@ fn row(route: &Route) -> Row {
 }
 
 /// Describes what is wrong with the routes, their certificates and the nodes.
-pub(crate) fn problems(list: &RouteList) -> SortedSet<String> {
-    let mut problems: SortedSet<String> = list.warnings.iter().cloned().collect();
+pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
+    let mut problems: BTreeSet<String> = list.warnings.iter().cloned().collect();
     for Route { url, host, service, problem, certificate, pause, .. } in &list.routes {
         if pause.is_some() {
             let quote = if host.starts_with('*') { "'" } else { "" };

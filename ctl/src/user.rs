@@ -2,11 +2,11 @@
 
 mod context;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use shoal_api::types::User;
-use shoal_collections::SortedMap;
 use shoal_syntax::access::{OidcTrust, Rights, UserRole, WHOLE_SWARM};
 
 use self::context::ContextFlags;
@@ -107,7 +107,7 @@ impl RightFlags {
 impl OidcFlags {
     fn into_trust(self) -> Result<Option<OidcTrust>, Error> {
         let Some(issuer) = self.issuer else { return Ok(None) };
-        let mut claims = SortedMap::new();
+        let mut claims = BTreeMap::new();
         for text in &self.claims {
             if text
                 .split_once('=')

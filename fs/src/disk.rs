@@ -3,18 +3,17 @@
 pub mod reserve;
 pub mod space;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use shoal_collections::SortedSet;
-
 /// Returns the total size in bytes of the files under a directory. Hard links count once. Other mounted filesystems,
 /// and files deleted during the walk, are skipped.
 pub fn directory_size(directory: &Path) -> io::Result<u64> {
     let device = fs::symlink_metadata(directory)?.dev();
-    let (mut bytes, mut seen, mut directories) = (0_u64, SortedSet::new(), vec![directory.to_owned()]);
+    let (mut bytes, mut seen, mut directories) = (0_u64, BTreeSet::new(), vec![directory.to_owned()]);
     while let Some(directory) = directories.pop() {
         let entries = match fs::read_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

@@ -7,9 +7,10 @@ mod job;
 mod self_test;
 mod x509;
 
+use std::collections::BTreeSet;
+
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_manager_core::Change;
 use shoal_manager_core::routes::certificates::{
     Action, decide, record_failure, record_later_test, record_success, starting_point,
@@ -39,7 +40,7 @@ async fn run(manager: &ManagerHandle) {
         return;
     }
     let mut jobs = FuturesUnordered::new();
-    let mut running = SortedSet::new();
+    let mut running = BTreeSet::new();
     // It holds at most one round.
     let mut tests = FuturesUnordered::new();
     while let Some(tables) = manager.tables().await {
@@ -50,7 +51,7 @@ async fn run(manager: &ManagerHandle) {
         let mut due = plan.due;
         due.retain(|(_, certificate)| !running.contains(&certificate.subject));
         // The swarm's own CA goes first, because it needs no other server.
-        due.indirect_sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
+        due.sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
         // The copy of the store is kept only while there is work.
         let tables = (!due.is_empty()).then_some(tables);
         let pause = plan.wake.map_or(CERTIFICATE_SLEEP_MAX, |at| at.since(now()).min(CERTIFICATE_SLEEP_MAX));
@@ -114,7 +115,7 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
 pub async fn retry(
     manager: &ManagerHandle,
     tables: &crate::Tables,
-    hosts: &SortedSet<&str>,
+    hosts: &BTreeSet<&str>,
 ) -> Result<Vec<(String, Option<Timestamp>)>, String> {
     let mut attempts = Vec::new();
     for certificate in shoal_manager_core::routes::certificates::retry(tables, hosts, now()) {

@@ -15,11 +15,11 @@ mod sessions;
 mod view;
 mod write_throttle;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{
     Change, ChangeSet, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId, Snapshot,
@@ -71,7 +71,7 @@ pub(crate) struct DriverState {
     clock: Clock,
     pub(crate) commits: commit_latency::CommitTimer,
     next_request: u64,
-    pending: SortedMap<RequestId, oneshot::Sender<RequestResult>>,
+    pending: BTreeMap<RequestId, oneshot::Sender<RequestResult>>,
     sessions: Sessions,
     /// Inputs that resulted from performing outputs.
     feedback: Vec<Input>,
@@ -462,7 +462,7 @@ impl Driver {
             Leadership::Follower { leader } => leader.as_ref().map(|leader| leader.raft_id),
         };
         let mut members: Vec<&Member> = view.members.iter().collect();
-        members.indirect_sort_by_key(|member| Some(member.raft_id) != leader);
+        members.sort_by_key(|member| Some(member.raft_id) != leader);
         members.into_iter().map(|member| member.address.clone()).collect()
     }
 

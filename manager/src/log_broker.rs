@@ -14,10 +14,10 @@ mod subscription_state;
 mod subscription_task;
 mod subscriptions;
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use shoal_collections::SortedMap;
 use shoal_proto::model::{NodeId, ServiceId, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
@@ -47,7 +47,7 @@ pub struct LogLine {
     pub time: Timestamp,
     pub stream: LogStream,
     /// The labels and environment variables that the log options select.
-    pub details: SortedMap<String, String>,
+    pub details: BTreeMap<String, String>,
     /// The line, including its newline if it had one.
     pub text: Bytes,
 }

@@ -7,10 +7,10 @@ mod install;
 mod peer;
 mod runtime;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{AddressBook, Member, SnapshotOutcome};
 use shoal_proto::model::{NodeId, Timestamp};
@@ -53,7 +53,7 @@ pub(crate) struct Peers {
     /// The runtime for the peer actors, so that they wait for neither the driver's disk writes nor worker calls.
     runtime: Handle,
     events: mpsc::Sender<PeerEvent>,
-    peers: SortedMap<u64, PeerHandle>,
+    peers: BTreeMap<u64, PeerHandle>,
     book: AddressBook,
     certificates: Certificates,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Peers {
 /// The `not_before` time of each member's certificate, according to the store.
 #[derive(Debug, Clone)]
 struct Certificates {
-    since: Arc<Mutex<SortedMap<NodeId, Timestamp>>>,
+    since: Arc<Mutex<BTreeMap<NodeId, Timestamp>>>,
     clock: SwarmClock,
 }
 
@@ -84,16 +84,16 @@ impl Peers {
     pub(crate) fn new(own: Member, tls: &NodeTls, runtime: Handle, events: mpsc::Sender<PeerEvent>) -> Self {
         let certificates = Certificates { since: Arc::default(), clock: tls.clock.clone() };
         let connector = ManagerConnector::new(&tls.client_allow_expired);
-        Self { book: AddressBook::new(own), connector, certificates, runtime, events, peers: SortedMap::new() }
+        Self { book: AddressBook::new(own), connector, certificates, runtime, events, peers: BTreeMap::new() }
     }
 
     /// Requires future connections to present these certificates or newer ones.
-    pub(crate) fn set_certificates(&self, since: SortedMap<NodeId, Timestamp>) {
+    pub(crate) fn set_certificates(&self, since: BTreeMap<NodeId, Timestamp>) {
         *self.certificates.since.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
 
     /// Updates the peers to match `members`: connects to new ones, reconnects to changed ones and drops the rest.
-    pub(crate) fn set_members(&mut self, members: &[Member], reachable: &SortedSet<u64>) {
+    pub(crate) fn set_members(&mut self, members: &[Member], reachable: &BTreeSet<u64>) {
         self.book.set_members(members, reachable);
         self.sync_with_address_book();
     }

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use shoal_api::types::{AuditEntry, AuditLog, AuditResult};
 use shoal_api::{AuditQuery, Caller};
-use shoal_collections::IndirectSort;
 
 use crate::archive::{Archive, History};
 use crate::limits::{
@@ -175,7 +174,7 @@ pub(crate) fn search(histories: Vec<History>, query: &AuditQuery) -> AuditLog {
 /// Adds entries to a log in the order of their times, and keeps the latest `limit`.
 pub(crate) fn merge(log: &mut AuditLog, entries: impl IntoIterator<Item = AuditEntry>, limit: usize) {
     log.entries.extend(entries);
-    log.entries.indirect_sort_by_key(|entry| entry.time);
+    log.entries.sort_by_key(|entry| entry.time);
     let excess = log.entries.len().saturating_sub(limit);
     log.truncated |= excess > 0;
     log.entries.drain(..excess);

@@ -1,14 +1,14 @@
 //! The result of this node's last registry lookup for each service with `shoal.watch-image`.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Service, ServiceId, Version};
 
 /// Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ImageChecks(Arc<Mutex<SortedMap<ServiceId, Check>>>);
+pub(crate) struct ImageChecks(Arc<Mutex<BTreeMap<ServiceId, Check>>>);
 
 #[derive(Debug)]
 struct Check {
@@ -39,7 +39,7 @@ impl ImageChecks {
         self.lock().get(&service)?.failure.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, SortedMap<ServiceId, Check>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ServiceId, Check>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

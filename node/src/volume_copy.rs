@@ -3,12 +3,12 @@
 //! Each line of stdin asks for one pass, as `[IS_FINAL, [[FROM, TO], ...]]` in JSON. Once it is on disk, a line on stdout
 //! has the Unix time. The process exits as soon as stdin ends, so that the copy of a client that was killed does not continue.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
 use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::UNIX_EPOCH;
 
-use shoal_collections::SortedMap;
 use shoal_worker::{LocalCopy, Pass};
 
 /// It has room for the paths of every volume that a node can report.
@@ -18,7 +18,7 @@ const REQUEST_BYTES_MAX: u64 = 32 << 20;
 pub fn run() -> io::Result<()> {
     let (sender, requests) = sync_channel(1);
     std::thread::spawn(move || read_requests(&sender));
-    let mut copies = SortedMap::new();
+    let mut copies = BTreeMap::new();
     for line in requests {
         let (is_final, trees): (bool, Vec<(PathBuf, PathBuf)>) = serde_json::from_str(&line)?;
         for (from, to) in trees {

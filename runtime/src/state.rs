@@ -1,12 +1,12 @@
 //! The container data that the keeper (the container supervisor) reports: state, exit status, resource usage and
 //! events.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use crate::signal::Signal;
 use crate::spec::ContainerId;
@@ -202,7 +202,7 @@ pub struct Stats {
     /// The reclaimable page cache in `memory_usage` (`total_inactive_file`), in bytes.
     pub memory_inactive_file: Option<u64>,
     /// The counters of `memory.stat`, whose names depend on the cgroup version.
-    pub memory_counters: SortedMap<String, u64>,
+    pub memory_counters: BTreeMap<String, u64>,
     /// The highest `memory_usage` so far, in bytes. Only on cgroup v1, as in Docker.
     pub memory_peak: Option<u64>,
     /// The effective memory limit in bytes, or `None` if unlimited.

@@ -4,9 +4,8 @@
 //! of cuts: two halves, one isolated host, a host that can only send or only receive, or two hosts that cannot reach
 //! each other while a third reaches both.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-use shoal_collections::SortedMap;
 
 use crate::rng::SimRng;
 
@@ -85,17 +84,17 @@ impl LinkConditions {
 /// The simulated network.
 #[derive(Debug)]
 pub(crate) struct Network {
-    cuts: SortedMap<u64, Cut>,
+    cuts: BTreeMap<u64, Cut>,
     cuts_created: u64,
     conditions: LinkConditions,
-    pairs: SortedMap<(HostId, HostId), LinkConditions>,
+    pairs: BTreeMap<(HostId, HostId), LinkConditions>,
 }
 
 impl Network {
     /// Creates a network without faults.
     #[must_use]
     pub(crate) fn new() -> Self {
-        Self { cuts: SortedMap::new(), cuts_created: 0, conditions: LinkConditions::HEALTHY, pairs: SortedMap::new() }
+        Self { cuts: BTreeMap::new(), cuts_created: 0, conditions: LinkConditions::HEALTHY, pairs: BTreeMap::new() }
     }
 
     /// Returns whether messages pass from one host to the other.

@@ -7,9 +7,9 @@
 mod phases;
 mod runner;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     ControlError, ControlReply, ControlRequest, Labels, NetworkSpec, NodeDescription, ServiceSpec, TaskExplanation,
 };
@@ -106,7 +106,7 @@ pub struct ServiceReport {
     /// update.
     pub update: Option<(String, Duration)>,
     /// The number of running tasks on each host.
-    pub hosts: SortedMap<String, u64>,
+    pub hosts: BTreeMap<String, u64>,
     /// Explanations for the tasks that are not running at the end, one per group of similar tasks.
     pub waiting: Vec<TaskExplanation>,
 }

@@ -3,9 +3,8 @@
 //! This module owns the frames in transit and tracks which ends are open. Across a partition frames wait, as with TCP
 //! retransmission, until it heals or one end gives up.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::CloseReason;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, AttachmentSpec, DataJobReports, Departure, ImagePlan, ImageReport, MoveReports,
@@ -50,11 +49,11 @@ pub(crate) enum Up {
     Departure(Departure),
     Reports(Vec<TaskReport>),
     /// With the former backends that still have open requests.
-    Applied(Revision, SortedSet<TaskId>),
+    Applied(Revision, BTreeSet<TaskId>),
     PathFaults(PathFaults),
     Verified(Verification),
     Images(ImageReport),
-    Attachments(SortedMap<AttachmentId, AttachmentSpec>),
+    Attachments(BTreeMap<AttachmentId, AttachmentSpec>),
     Moves(MoveReports),
     DataJobs(DataJobReports),
     LocalVolumes(VolumeReport),

@@ -18,7 +18,8 @@ mod nodes;
 mod routes;
 mod streams;
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_manager_core::SessionId;
 use shoal_proto::model::Timestamp;
 
@@ -42,7 +43,7 @@ pub(crate) struct World<S> {
     pub(crate) network: Network,
     pub(crate) fault_rates: FaultRates,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) streams: SortedMap<SessionId, Stream>,
+    pub(crate) streams: BTreeMap<SessionId, Stream>,
     pub(crate) trace: Trace,
     /// The number of initial managers. They are the first entries of `hosts`.
     initial_managers: usize,
@@ -78,7 +79,7 @@ impl<S: Scenario> World<S> {
             network: Network::new(),
             fault_rates: FaultRates::none(),
             hosts,
-            streams: SortedMap::new(),
+            streams: BTreeMap::new(),
             trace,
             initial_managers,
             latencies,

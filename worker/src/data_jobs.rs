@@ -13,11 +13,11 @@ mod restic;
 mod snapshot;
 mod standby;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use shoal_collections::SortedMap;
 use shoal_engine::Engine;
 use shoal_peer::Peers;
 use shoal_proto::model::{DataJobAssignment, DataJobId, DataJobSuccess, DataWork, MoveProgress, NodeId};
@@ -39,7 +39,7 @@ use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, SNAPSHOTS_AT_ONCE};
 pub(crate) struct JobRunner {
     node: NodeId,
     host: Arc<Host>,
-    jobs: watch::Sender<SortedMap<DataJobId, Arc<Job>>>,
+    jobs: watch::Sender<BTreeMap<DataJobId, Arc<Job>>>,
     senders: Arc<standby::Senders>,
 }
 
@@ -85,7 +85,7 @@ impl DataJobs for JobRunner {
 
 impl Drop for JobRunner {
     fn drop(&mut self) {
-        self.jobs.send_replace(SortedMap::new()).values().for_each(|job| job.stop());
+        self.jobs.send_replace(BTreeMap::new()).values().for_each(|job| job.stop());
     }
 }
 

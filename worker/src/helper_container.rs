@@ -4,13 +4,13 @@
 //! The container has the host's network, this program and the host's libraries, and nothing else: no capabilities and no
 //! files of the host. It listens on a Unix socket, over which the daemon passes it descriptors and its configuration.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proxy::control::Channel;
 use shoal_runtime::capability::{Capabilities, CapabilitySet};
 use shoal_runtime::client::{Keeper, KeeperError};
@@ -52,11 +52,11 @@ impl Helper {
     }
 
     /// Returns the containers that run. Deletes those that have exited.
-    pub(crate) async fn running(&self) -> io::Result<SortedSet<ContainerId>> {
+    pub(crate) async fn running(&self) -> io::Result<BTreeSet<ContainerId>> {
         let keeper = self.keeper.clone();
         let mut all = spawn_blocking(move || keeper.list()).await?.map_err(io::Error::other)?;
         all.retain(|state| state.id.plugin().is_some_and(|name| name.starts_with(self.name)));
-        let mut running = SortedSet::new();
+        let mut running = BTreeSet::new();
         for state in all {
             if state.pid.is_some() {
                 running.insert(state.id);
@@ -74,7 +74,7 @@ impl Helper {
     }
 
     /// Connects to one of these containers that is of this kind.
-    pub(crate) async fn adopt(&self, running: &SortedSet<ContainerId>, kind: &str) -> Option<(ContainerId, Channel)> {
+    pub(crate) async fn adopt(&self, running: &BTreeSet<ContainerId>, kind: &str) -> Option<(ContainerId, Channel)> {
         for id in running.iter().filter(|id| id.as_str().contains(kind)) {
             if let Ok(connected) = self.connect(id).await {
                 return Some(connected);
@@ -93,7 +93,7 @@ impl Helper {
             path: self.directory.join("output.log"),
             max_size: Some(HELPER_LOG_BYTES),
             max_files: 2,
-            attributes: SortedMap::new(),
+            attributes: BTreeMap::new(),
         });
         let failure = format!("the {} did not start: see {}", self.name, log.path.display());
         let mut spec = self.prepare(&id)?;

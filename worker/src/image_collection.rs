@@ -1,8 +1,8 @@
 //! Runs the image store's collection of unused images that tasks pulled, and tells it which images to keep.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_image::ImageStore;
 use shoal_proto::model::{AssignmentSet, KEPT_IMAGES_MAX};
 use tokio::sync::{Notify, watch};
@@ -42,6 +42,6 @@ impl ImageCollector {
 /// Returns the images of the assigned tasks, those that a rollback would need, and the copies that the leader relies on.
 pub(crate) fn images_to_keep(set: &AssignmentSet) -> Vec<String> {
     let of_tasks = set.tasks.values().flat_map(|assigned| assigned.images());
-    let distinct: SortedSet<&String> = of_tasks.chain(&set.kept_images).collect();
+    let distinct: BTreeSet<&String> = of_tasks.chain(&set.kept_images).collect();
     distinct.into_iter().cloned().collect()
 }

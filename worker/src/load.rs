@@ -1,10 +1,10 @@
 //! Takes the samples that the leader needs for canaries and autoscaling. No timer runs while it needs none, or while all such
 //! services sleep.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerUsage, Engine};
 use shoal_proto::model::{AssignmentSet, LoadReport, RouteTable, Share, TaskId};
 use shoal_proxy::control::Request;
@@ -28,7 +28,7 @@ impl LoadSampler {
     pub(crate) async fn run(mut self) {
         let mut routes = self.proxy.routes();
         let mut sampled_at = Instant::now();
-        let mut cpu = CpuReading { at: sampled_at, nanos: SortedMap::new() };
+        let mut cpu = CpuReading { at: sampled_at, nanos: BTreeMap::new() };
         // A request that waits is reported again, in case there was no leader.
         let mut must_repeat = false;
         loop {
@@ -93,7 +93,7 @@ fn proxy_period(routes: &RouteTable) -> Option<Duration> {
 /// The CPU time that each task has used so far.
 struct CpuReading {
     at: Instant,
-    nanos: SortedMap<TaskId, u64>,
+    nanos: BTreeMap<TaskId, u64>,
 }
 
 impl CpuReading {
@@ -102,7 +102,7 @@ impl CpuReading {
         Self { at: Instant::now(), nanos }
     }
 
-    fn millicores_since(&self, earlier: &Self) -> SortedMap<TaskId, u64> {
+    fn millicores_since(&self, earlier: &Self) -> BTreeMap<TaskId, u64> {
         let micros = (self.at - earlier.at).as_micros() as u64;
         let rate = |(task, nanos): (&TaskId, &u64)| {
             Some((*task, nanos.checked_sub(*earlier.nanos.get(task)?)?.checked_div(micros)?))

@@ -13,7 +13,6 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
-use shoal_collections::IndirectSort;
 use shoal_engine::{ContainerError, LogQuery, read_log_file, rotated_log_path};
 use shoal_proto::model::LOG_FILES_MAX;
 use shoal_spawn::spawn_blocking;
@@ -174,7 +173,7 @@ impl LogArchive {
             // A file that can never fit goes first, so that it does not push all others out.
             files.push((bytes <= self.retention.bytes, expiry, metadata.modified()?, bytes, file.path()));
         }
-        files.indirect_sort();
+        files.sort();
         let total: u64 = files.iter().map(|(.., bytes, _)| bytes).sum();
         let mut excess = total.saturating_sub(self.retention.bytes).max(shortage);
         for (_, expiry, _, bytes, path) in files {

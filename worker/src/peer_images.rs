@@ -3,10 +3,10 @@
 //! The caller names a digest, the source accepts or refuses, and the image store does the transfer. Invariant: a stream is
 //! served only if the leader has granted that image to that caller. The core decides whom to fetch from.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedSet;
 use shoal_image::{Digest, ImageId, ImageStore, Progress, PullOrigin, Reference, WantedImage};
 use shoal_peer::{Caller, Handler, Peers, Stream};
 use shoal_proto::model::{ImageGrant, ImagePeer, NodeId};
@@ -28,7 +28,7 @@ type Refusal = Option<String>;
 pub(crate) struct PeerImages {
     store: ImageStore,
     peers: Peers,
-    grants: watch::Sender<SortedSet<ImageGrant>>,
+    grants: watch::Sender<BTreeSet<ImageGrant>>,
 }
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl PeerImages {
     }
 
     /// Replaces the grants. Transfers that have begun continue.
-    pub(crate) fn set_grants(&self, grants: SortedSet<ImageGrant>) {
+    pub(crate) fn set_grants(&self, grants: BTreeSet<ImageGrant>) {
         self.grants.send_replace(grants);
     }
 
@@ -88,7 +88,7 @@ impl PeerImages {
 
 struct ImageService {
     store: ImageStore,
-    grants: watch::Receiver<SortedSet<ImageGrant>>,
+    grants: watch::Receiver<BTreeSet<ImageGrant>>,
 }
 
 #[async_trait]

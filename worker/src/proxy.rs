@@ -6,10 +6,10 @@
 mod access_log;
 mod process;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{RouteTable, TaskId};
 use shoal_proxy::control::{Channel, Reply, Request};
 
@@ -30,7 +30,7 @@ type Query = (Request, oneshot::Sender<Result<Reply, String>>);
 pub struct ProxyHandle {
     wanted: watch::Sender<Option<Arc<RouteTable>>>,
     progress: watch::Receiver<Progress>,
-    busy_tasks: watch::Receiver<SortedSet<TaskId>>,
+    busy_tasks: watch::Receiver<BTreeSet<TaskId>>,
     queries: mpsc::Sender<Query>,
     urgent: Arc<Notify>,
     log: AccessLogFiles,
@@ -67,7 +67,7 @@ impl ProxyHandle {
     }
 
     /// Returns the tasks that have left the routes and still have open requests.
-    pub(crate) fn open_requests(&self) -> watch::Receiver<SortedSet<TaskId>> {
+    pub(crate) fn open_requests(&self) -> watch::Receiver<BTreeSet<TaskId>> {
         self.busy_tasks.clone()
     }
 
@@ -115,7 +115,7 @@ impl Default for ProxyHandle {
         Self {
             wanted: watch::Sender::default(),
             progress: watch::channel(Progress::default()).1,
-            busy_tasks: watch::channel(SortedSet::new()).1,
+            busy_tasks: watch::channel(BTreeSet::new()).1,
             queries: mpsc::channel(1).0,
             log: AccessLogFiles::default(),
             urgent: Arc::default(),
@@ -128,7 +128,7 @@ pub(crate) struct ProxySupervisor {
     processes: Processes,
     wanted: watch::Receiver<Option<Arc<RouteTable>>>,
     progress: watch::Sender<Progress>,
-    busy_tasks: watch::Sender<SortedSet<TaskId>>,
+    busy_tasks: watch::Sender<BTreeSet<TaskId>>,
     queries: mpsc::Receiver<Query>,
     urgent: Arc<Notify>,
     channel: Option<Channel>,

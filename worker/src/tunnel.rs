@@ -6,12 +6,12 @@
 
 mod server;
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_network::{Networks, TunnelConfig, TunnelSetup, TunnelStatus};
 use shoal_proxy::control::Channel;
 use shoal_runtime::client::Keeper;
@@ -101,7 +101,7 @@ impl TunnelSupervisor {
     async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
         let kind = self.helper.kind(&format!("{hash:x}"))?;
-        let earlier = if std::mem::take(&mut self.may_adopt) { self.helper.running().await? } else { SortedSet::new() };
+        let earlier = if std::mem::take(&mut self.may_adopt) { self.helper.running().await? } else { BTreeSet::new() };
         if let Some((id, channel)) = self.helper.adopt(&earlier, &kind).await {
             channel.send_descriptors(&[]).await?;
             return Ok((id, channel));
@@ -128,7 +128,7 @@ impl TunnelSupervisor {
     }
 
     /// Returns the descriptors that the keeper holds for one of these processes, if they are complete and suitable.
-    async fn held_by(&self, processes: &SortedSet<ContainerId>, config: &TunnelConfig) -> Option<Vec<OwnedFd>> {
+    async fn held_by(&self, processes: &BTreeSet<ContainerId>, config: &TunnelConfig) -> Option<Vec<OwnedFd>> {
         for id in processes {
             let held = self.helper.on_keeper(id, Keeper::held).await.unwrap_or_default();
             let (names, descriptors): (Vec<String>, Vec<OwnedFd>) = held.into_iter().unzip();

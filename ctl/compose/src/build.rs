@@ -1,8 +1,9 @@
 //! Reads a service's `build` key.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::Value;
-use shoal_collections::SortedSet;
 
 use super::file::truth;
 use super::merge::long_build;
@@ -45,8 +46,8 @@ fn image_name(stack: &str, service: &str) -> String {
 
 /// For a command that builds nothing, gives each service without an `image` the one that an earlier build has left on
 /// the manager. Returns the keys of those services.
-pub(super) fn name_built_images(document: &mut Value, stack: &str) -> SortedSet<String> {
-    let mut named = SortedSet::new();
+pub(super) fn name_built_images(document: &mut Value, stack: &str) -> BTreeSet<String> {
+    let mut named = BTreeSet::new();
     for (name, service) in services(document) {
         if !service["build"].is_null() && service["image"].is_null() {
             take(service, "build");

@@ -1,10 +1,11 @@
 //! Converts the container settings of a stack file's service to the API's container spec.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{
     ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges, SecretReference,
     Ulimit,
 };
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_values::capability;
 use shoal_values::duration::PositiveNanoseconds;
 use shoal_values::host_access::{merge_devices, set_privileged_and_shm_size};
@@ -41,7 +42,7 @@ impl ContainerFile {
                 .collect::<Result<Vec<_>, _>>()
                 .map(|mut named| {
                     // Sort as Docker does, like networks and ports.
-                    named.indirect_sort_by(|(left, _), (right, _)| left.cmp(right));
+                    named.sort_by(|(left, _), (right, _)| left.cmp(right));
                     named
                 })
         };
@@ -107,10 +108,10 @@ fn variables(variables: Pairs) -> Vec<String> {
         Pairs::List(list) => list,
         map @ Pairs::Map(_) => map.into_map().into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
     };
-    let mut by_name = SortedMap::new();
+    let mut by_name = BTreeMap::new();
     by_name.extend(list.into_iter().map(|variable| (variable_name(&variable).to_owned(), variable)));
     let mut list: Vec<String> = by_name.into_values().collect();
-    list.indirect_sort();
+    list.sort();
     list
 }
 
@@ -166,7 +167,7 @@ fn reference(
     file: ReferenceFile,
     service: &str,
     section: &'static str,
-    declared: &SortedMap<String, SecretOrConfigFile>,
+    declared: &BTreeMap<String, SecretOrConfigFile>,
     scope: &Scope<'_>,
 ) -> Result<(String, FileTarget), StackError> {
     let file = match file {

@@ -1,7 +1,8 @@
 //! The types that the container settings of a checked stack file are decoded into.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
-use shoal_collections::SortedMap;
 use shoal_syntax::host_access::{Device, HostAccessError};
 use shoal_values::duration::PositiveNanoseconds;
 use shoal_values::quantity::Bytes;
@@ -46,7 +47,7 @@ pub(super) struct ContainerFile {
     pub(super) cap_add: Vec<String>,
     pub(super) cap_drop: Vec<String>,
     pub(super) sysctls: Pairs,
-    pub(super) ulimits: SortedMap<String, UlimitFile>,
+    pub(super) ulimits: BTreeMap<String, UlimitFile>,
     #[serde(deserialize_with = "parsed")]
     pub(super) oom_score_adj: Option<i64>,
     pub(super) volumes: Vec<MountFile>,
@@ -131,7 +132,7 @@ pub(super) struct HealthFile {
 #[serde(untagged)]
 pub(super) enum HostsFile {
     Lines(Vec<String>),
-    ByName(SortedMap<String, OneOrMore>),
+    ByName(BTreeMap<String, OneOrMore>),
 }
 
 impl Default for HostsFile {

@@ -1,7 +1,7 @@
 //! Parses the variable files of Compose, such as `.env`. Unlike in `docker run --env-file`, values can be quoted, have
 //! comments and use other variables.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::variables::{Expansion, Lookup};
 use crate::error::{StackError, VariableError};
@@ -10,7 +10,7 @@ use crate::error::{StackError, VariableError};
 /// value of a name that stands alone.
 pub fn parse_dotenv(
     text: &str,
-    variables: &mut SortedMap<String, String>,
+    variables: &mut BTreeMap<String, String>,
     outer: Lookup<'_>,
     expansion: &mut Expansion,
 ) -> Result<(), StackError> {
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     fn value(text: &str) -> Result<String, StackError> {
-        let mut variables = SortedMap::new();
+        let mut variables = BTreeMap::new();
         let outer = |name: &str| (name == "OUTER").then(|| "shell".to_owned());
         parse_dotenv(text, &mut variables, &outer, &mut Expansion::default())?;
         Ok(variables["V"].clone())

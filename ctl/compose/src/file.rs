@@ -2,13 +2,13 @@
 
 use shoal_values::duration::PositiveNanoseconds;
 use shoal_values::quantity::{Bytes, NanoCpus};
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde::de::{self, Deserializer};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_api::types::{EndpointMode, FailureAction, PortProtocol, PublishMode, RestartCondition, UpdateOrder};
-use shoal_collections::SortedMap;
 
 /// A service's settings, except the container settings in [`super::container_file`].
 #[derive(Debug, Default, Deserialize)]
@@ -159,7 +159,7 @@ pub(super) struct LongPort {
 #[serde(untagged)]
 pub(super) enum Attachments {
     Names(Vec<String>),
-    Fields(SortedMap<String, AttachmentFile>),
+    Fields(BTreeMap<String, AttachmentFile>),
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -207,7 +207,7 @@ pub(super) struct SubnetFile {
     pub(super) subnet: String,
     pub(super) gateway: String,
     pub(super) ip_range: String,
-    pub(super) aux_addresses: SortedMap<String, String>,
+    pub(super) aux_addresses: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -258,7 +258,7 @@ impl Default for External {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Pairs {
-    Map(SortedMap<String, Scalar>),
+    Map(BTreeMap<String, Scalar>),
     List(Vec<String>),
 }
 
@@ -269,7 +269,7 @@ impl Default for Pairs {
 }
 
 impl Pairs {
-    pub(super) fn into_map(self) -> SortedMap<String, String> {
+    pub(super) fn into_map(self) -> BTreeMap<String, String> {
         let pair = |text: String| match text.split_once('=') {
             Some((key, value)) => (key.to_owned(), value.to_owned()),
             None => (text, String::new()),

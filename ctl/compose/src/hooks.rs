@@ -1,7 +1,8 @@
 //! Reads `post_start` and `pre_stop` into the container labels by which a node runs their commands.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
-use shoal_collections::SortedMap;
 use shoal_syntax::hooks::Hook;
 use shoal_syntax::label::{POST_START, PRE_STOP};
 
@@ -12,8 +13,8 @@ use super::project::texts;
 use crate::error::StackError;
 
 /// `service` is normalized, and `path` is its location.
-pub(super) fn labels(path: &str, service: &Value) -> Result<SortedMap<String, String>, StackError> {
-    let mut labels = SortedMap::new();
+pub(super) fn labels(path: &str, service: &Value) -> Result<BTreeMap<String, String>, StackError> {
+    let mut labels = BTreeMap::new();
     for (key, label) in [("post_start", POST_START), ("pre_stop", PRE_STOP)] {
         let path = format!("{path}.{key}");
         let mut hooks = Vec::new();

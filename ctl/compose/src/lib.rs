@@ -35,6 +35,7 @@ mod words;
 mod yaml;
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
@@ -42,7 +43,6 @@ use serde_json::{Map, Value};
 use shoal_api::types::{
     DecodeError, Ipam, IpamConfig, NetworkCreateRequest, OneOffSpec, SecretSpec, ServiceSpec, decode_exact,
 };
-use shoal_collections::{SortedMap, SortedSet};
 
 pub use binds::{DeclaredBind, add_mounts, declared_binds};
 pub use build::Build;
@@ -75,7 +75,7 @@ pub struct Stack {
     /// In the file's order.
     pub services: Vec<StackService>,
     /// Keys and options that were present but have no effect in a swarm.
-    pub ignored: SortedSet<String>,
+    pub ignored: BTreeSet<String>,
     pub warnings: Vec<String>,
     /// The services of inactive profiles, which a deploy neither changes nor prunes.
     pub inactive_services: Vec<String>,
@@ -84,7 +84,7 @@ pub struct Stack {
     /// In a project: the bind mounts of all services, also of those in `inactive_services`.
     pub binds: Vec<DeclaredBind>,
     /// The caller's environment, and the variables of `--env-file`.
-    pub variables: SortedMap<String, String>,
+    pub variables: BTreeMap<String, String>,
 }
 
 impl Stack {
@@ -139,9 +139,9 @@ pub struct StackService {
     /// It is a job only because another service waits for it to complete.
     pub is_implied_job: bool,
     /// The full names of the dependencies that have `required: false`.
-    pub optional_dependencies: SortedSet<String>,
+    pub optional_dependencies: BTreeSet<String>,
     /// The full names of the dependencies that have `restart: true`.
-    pub restarts_with: SortedSet<String>,
+    pub restarts_with: BTreeSet<String>,
     pub pull: Pull,
     /// It belongs to a project, and has neither `restart` nor `deploy`.
     pub lacks_restart: bool,
@@ -187,9 +187,9 @@ pub fn merged(documents: Vec<Value>) -> Value {
 /// Converts a document to a stack.
 pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, StackError> {
     if context.dialect != Dialect::Project {
-        return convert(document, context, &SortedSet::new());
+        return convert(document, context, &BTreeSet::new());
     }
-    let built = if context.builds { SortedSet::new() } else { build::name_built_images(&mut document, context.stack) };
+    let built = if context.builds { BTreeSet::new() } else { build::name_built_images(&mut document, context.stack) };
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
     let mut stack = convert(document, context, &findings.without_restart)?;
@@ -202,14 +202,14 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
 fn convert(
     mut document: Value,
     context: StackContext<'_>,
-    without_restart: &SortedSet<String>,
+    without_restart: &BTreeSet<String>,
 ) -> Result<Stack, StackError> {
     let mut late_keys = take_late_keys(&mut document, context);
     if context.dialect == Dialect::Project {
         one_host::take_static_addresses(&mut document, &mut late_keys);
     }
     let mut ignored = shape::normalize(&mut document, context.dialect)?;
-    let mut exclusive = SortedSet::new();
+    let mut exclusive = BTreeSet::new();
     if context.dialect == Dialect::Project {
         exclusive = one_host::adapt(&mut document, &mut late_keys, context.stack)?;
     }
@@ -234,7 +234,7 @@ fn convert(
     let mut stack =
         Stack { name: context.stack.to_owned(), directory: context.base.directory.into(), ..Stack::default() };
     stack.dialect = context.dialect;
-    let mut used = SortedSet::new();
+    let mut used = BTreeSet::new();
     for (name, mut value) in services {
         let path = format!("services.{name}");
         if value["image"] == "" {
@@ -291,7 +291,7 @@ fn take_late_keys(document: &mut Value, context: StackContext<'_>) -> Map<String
 
 impl Scope<'_> {
     /// Returns the networks that a deploy creates if they are missing, and the names of the external ones.
-    fn networks_of(&self, used: &SortedSet<String>) -> (Vec<NetworkCreateRequest>, Vec<String>) {
+    fn networks_of(&self, used: &BTreeSet<String>) -> (Vec<NetworkCreateRequest>, Vec<String>) {
         let unnamed = NetworkFile::default();
         let used = used.iter().map(|key| (key, self.networks.get(key).unwrap_or(&unnamed)));
         let (external, own): (Vec<_>, Vec<_>) = used
@@ -355,7 +355,7 @@ fn unused_declaration_keys(document: &Value) -> Vec<String> {
 fn decode_section<T: DeserializeOwned>(
     section: &str,
     entries: Map<String, Value>,
-) -> Result<SortedMap<String, T>, StackError> {
+) -> Result<BTreeMap<String, T>, StackError> {
     let one = |(name, value): (String, Value)| Ok((name.clone(), decode_at(&format!("{section}.{name}"), value)?));
     entries.into_iter().map(one).collect()
 }

@@ -1,7 +1,8 @@
 //! Rewrites the values of a project's services that mean something else to Compose than in a stack.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
-use shoal_collections::SortedSet;
 
 use super::merge::{merge_projects, remove_repeats};
 use super::project::{services, take, texts};
@@ -14,7 +15,7 @@ use crate::limits::STACK_DEPTH_MAX;
 pub(super) struct Findings {
     pub(super) warnings: Vec<String>,
     /// The services that have neither `restart` nor `deploy`.
-    pub(super) without_restart: SortedSet<String>,
+    pub(super) without_restart: BTreeSet<String>,
 }
 
 /// The files of `document` are checked, but it is not normalized yet.

@@ -1,8 +1,9 @@
 //! Merges stack files. Maps are merged by key, list entries are replaced by their identity (such as a mount's target),
 //! and other values are overridden. If a value has two syntaxes, both sides are normalized first.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Map, Value};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::DECLARATIONS;
 use super::project::texts;
@@ -22,7 +23,7 @@ pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
 pub fn replaced_keys(documents: &[Value]) -> Vec<String> {
     let mut lost = Vec::new();
     for section in DECLARATIONS {
-        let mut declared = SortedMap::new();
+        let mut declared = BTreeMap::new();
         for (name, later) in documents.iter().filter_map(|document| document[section].as_object()).flatten() {
             let earlier = declared.insert(name, later).and_then(Value::as_object);
             let keys = earlier.into_iter().flat_map(Map::keys).filter(|key| later.get(key).is_none());
@@ -42,7 +43,7 @@ pub fn merge_projects(base: Value, overlay: Value) -> Value {
 pub(super) fn remove_repeats(service: &mut Value) {
     for key in ["volumes", "secrets", "configs", "tmpfs"] {
         let Some(entries) = service.get_mut(key).and_then(Value::as_array_mut) else { continue };
-        let mut later = SortedSet::new();
+        let mut later = BTreeSet::new();
         entries.reverse();
         entries.retain(|entry| target(key, entry).is_none_or(|target| later.insert(target)));
         entries.reverse();
@@ -223,7 +224,7 @@ fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Op
 fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
     // An entry replaces only entries of earlier files, never one beside it.
     let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());
-    let replaced: SortedSet<_> = overlay.iter().map(key).collect();
+    let replaced: BTreeSet<_> = overlay.iter().map(key).collect();
     base.retain(|known| !replaced.contains(&key(known)));
     base.extend(overlay);
     Value::Array(base)

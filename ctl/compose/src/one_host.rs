@@ -3,8 +3,9 @@
 mod addresses;
 mod namespaces;
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
-use shoal_collections::SortedSet;
 use shoal_syntax::label::VIRTUAL_IPS;
 
 pub(super) use self::addresses::take_static_addresses;
@@ -23,13 +24,13 @@ pub(super) fn adapt(
     document: &mut Value,
     keys: &mut Map<String, Value>,
     stack: &str,
-) -> Result<SortedSet<String>, StackError> {
+) -> Result<BTreeSet<String>, StackError> {
     for network in document["networks"].as_object_mut().into_iter().flat_map(Map::values_mut) {
         if network["driver"] == "bridge" {
             take(network, "driver");
         }
     }
-    let mut exclusive = SortedSet::new();
+    let mut exclusive = BTreeSet::new();
     for name in keys.keys().cloned().collect::<Vec<_>>() {
         let service = &mut document["services"][&name];
         let owners = namespaces::join(service, keys, &name, stack)?;

@@ -1,8 +1,9 @@
 //! Reads the keys that order a release, `depends_on` and `pre_start`, and sets the defaults of an atomic one.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Map, Value};
 use shoal_api::types::{MountType, OneOffSpec, Resources, ServiceSpec, UpdateConfig, UpdateOrder};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::{self, AT_MOST_ONE, DEVICES};
 
 use super::container::command_args;
@@ -16,7 +17,7 @@ use super::{decode_at, shape};
 use crate::error::StackError;
 
 /// For each service, those that it waits for, each with the suffix that names its condition in the label.
-pub(super) type Dependencies = SortedMap<String, SortedMap<String, &'static str>>;
+pub(super) type Dependencies = BTreeMap<String, BTreeMap<String, &'static str>>;
 
 const COMPLETED: &str = ":completed";
 
@@ -24,7 +25,7 @@ const COMPLETED: &str = ":completed";
 pub(super) fn read(
     services: &Map<String, Value>,
     dialect: Dialect,
-    ignored: &mut SortedSet<String>,
+    ignored: &mut BTreeSet<String>,
 ) -> Result<Dependencies, StackError> {
     let mut all = Dependencies::new();
     let mut problems = Vec::new();
@@ -86,7 +87,7 @@ pub(super) fn read(
 }
 
 /// Returns the full names of the services for which a `depends_on` gives an option this value.
-pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: bool) -> SortedSet<String> {
+pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: bool) -> BTreeSet<String> {
     let has_value = |options: &Value| options[option] == value || flag(&options[option]) == Some(value);
     let entries = depends_on.as_object().into_iter().flatten();
     entries.filter(|(_, options)| has_value(options)).map(|(key, _)| service_name(stack, key)).collect()
@@ -95,12 +96,12 @@ pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: 
 /// Returns a chain of dependencies from one service to another.
 fn route(all: &Dependencies, from: &str, to: &str) -> Option<String> {
     let mut open = vec![(from, from.to_owned())];
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     while let Some((name, route)) = open.pop() {
         if name == to {
             return Some(route);
         }
-        let next = all.get(name).into_iter().flat_map(SortedMap::keys).filter(|next| seen.insert(*next));
+        let next = all.get(name).into_iter().flat_map(BTreeMap::keys).filter(|next| seen.insert(*next));
         open.extend(next.map(|next| (next.as_str(), format!("{route} -> {next}"))));
     }
     None

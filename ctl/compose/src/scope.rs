@@ -1,11 +1,11 @@
 //! The context in which a stack is read, and the swarm names of its objects, which are prefixed with the stack name.
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Driver, SecretSpec};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::file::{External, NetworkFile, Pairs, SecretOrConfigFile, VolumeFile};
 use super::paths::Base;
@@ -46,11 +46,11 @@ impl Dialect {
 pub(super) struct Scope<'a> {
     pub(super) context: StackContext<'a>,
     /// Collects the keys and options that have no effect, for a warning.
-    pub(super) ignored: RefCell<SortedSet<String>>,
-    pub(super) networks: SortedMap<String, NetworkFile>,
-    pub(super) volumes: SortedMap<String, VolumeFile>,
-    pub(super) secrets: SortedMap<String, SecretOrConfigFile>,
-    pub(super) configs: SortedMap<String, SecretOrConfigFile>,
+    pub(super) ignored: RefCell<BTreeSet<String>>,
+    pub(super) networks: BTreeMap<String, NetworkFile>,
+    pub(super) volumes: BTreeMap<String, VolumeFile>,
+    pub(super) secrets: BTreeMap<String, SecretOrConfigFile>,
+    pub(super) configs: BTreeMap<String, SecretOrConfigFile>,
 }
 
 /// A declaration that may have an explicit name or be external.
@@ -103,7 +103,7 @@ impl Scope<'_> {
     }
 
     /// Returns the labels with the stack namespace label added.
-    pub(super) fn with_stack_label(&self, labels: &Pairs) -> SortedMap<String, String> {
+    pub(super) fn with_stack_label(&self, labels: &Pairs) -> BTreeMap<String, String> {
         let mut labels = labels.clone().into_map();
         labels.insert(STACK_LABEL.to_owned(), self.context.stack.to_owned());
         labels
@@ -113,7 +113,7 @@ impl Scope<'_> {
     pub(super) fn secrets_or_configs(
         &self,
         section: &'static str,
-        all: &SortedMap<String, SecretOrConfigFile>,
+        all: &BTreeMap<String, SecretOrConfigFile>,
     ) -> Result<Vec<StackSecretOrConfig>, StackError> {
         let own = all.iter().filter(|(_, declaration)| !declaration.is_external());
         own.map(|(key, declaration)| {

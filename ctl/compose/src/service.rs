@@ -5,7 +5,6 @@ use shoal_api::types::{
     PlacementPreference, PortConfig, PublishMode, ReplicatedJob, ReplicatedService, ResourceRequirements, Resources,
     RestartCondition, RestartPolicy, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, UpdateConfig,
 };
-use shoal_collections::IndirectSort;
 use shoal_values::duration::PositiveNanoseconds;
 use shoal_values::publish::{PublishError, PublishedPorts};
 use shoal_values::quantity::Bytes;
@@ -57,8 +56,8 @@ impl ServiceFile {
         })?;
         let mut ports: Vec<PortConfig> = ports.into_iter().flatten().collect();
         // Sort as Docker does. Otherwise, deploying an unchanged file with the other client would replace every task.
-        networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
-        ports.indirect_sort_by_key(|port| port.published_port);
+        networks.sort_by(|left, right| left.target.cmp(&right.target));
+        ports.sort_by_key(|port| port.published_port);
         let is_project = scope.context.dialect == Dialect::Project;
         if is_project {
             ports.dedup();

@@ -3,8 +3,9 @@
 //! The check also normalizes the document. Afterwards it has no extension (`x-`) or ignored keys, every single value is
 //! a string, and a null remains only where it means the same as an absent key.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
-use shoal_collections::SortedSet;
 
 use super::merge::map_to_list;
 use super::schema::{FILE, Field, IGNORED_KEYS, OTHER_VERSION_KEYS, PROJECT_KEYS, Shape};
@@ -13,7 +14,7 @@ use super::yaml::child;
 use crate::error::StackError;
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
-pub(super) fn normalize(document: &mut Value, dialect: Dialect) -> Result<SortedSet<String>, StackError> {
+pub(super) fn normalize(document: &mut Value, dialect: Dialect) -> Result<BTreeSet<String>, StackError> {
     run(document, Checker { dialect, ..Checker::default() })
 }
 
@@ -23,13 +24,13 @@ pub(super) fn check_part(mut document: Value, dialect: Dialect) -> Result<(), St
 }
 
 /// Like [`normalize`], for the part of a document at `path`.
-pub(super) fn normalize_at(path: &str, value: &mut Value, shape: &Shape) -> Result<SortedSet<String>, StackError> {
+pub(super) fn normalize_at(path: &str, value: &mut Value, shape: &Shape) -> Result<BTreeSet<String>, StackError> {
     let mut checker = Checker::default();
     checker.value(path, value, shape)?;
     Ok(checker.ignored)
 }
 
-fn run(document: &mut Value, mut checker: Checker) -> Result<SortedSet<String>, StackError> {
+fn run(document: &mut Value, mut checker: Checker) -> Result<BTreeSet<String>, StackError> {
     if !document.is_object() {
         return Err(StackError::NoMapping);
     }
@@ -51,7 +52,7 @@ fn check_version(version: &Value) -> Result<(), StackError> {
 struct Checker {
     is_part: bool,
     dialect: Dialect,
-    ignored: SortedSet<String>,
+    ignored: BTreeSet<String>,
 }
 
 impl Checker {

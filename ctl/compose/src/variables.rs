@@ -1,8 +1,9 @@
 //! Variable interpolation in stack files: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:?message}` and
 //! `${NAME:+other}`. `$$` is a literal dollar sign. Without the colon, an empty variable counts as set.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
-use shoal_collections::SortedSet;
 
 use crate::error::VariableError;
 
@@ -30,7 +31,7 @@ pub fn expand(
 #[derive(Debug, Default)]
 pub struct Expansion {
     /// The variables that were used without a value.
-    pub unset: SortedSet<String>,
+    pub unset: BTreeSet<String>,
     bytes: usize,
 }
 

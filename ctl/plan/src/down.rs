@@ -4,8 +4,9 @@
 //! A command touches only what its files name, because other files may describe other services of the same stack. Without
 //! files, the stack's label decides. The project's paths are never among the volumes that `--volumes` deletes.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{Mount, MountType, NodeVolume, Service, ServiceSpec, VolumeRecord};
-use shoal_collections::SortedMap;
 use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM, ONE_OFF_OF, Value};
 
@@ -100,7 +101,7 @@ enum Kind {
 impl Down {
     /// Returns the services to remove, with their one-off jobs. `needs` has each deployed service's dependencies.
     #[must_use]
-    pub fn services(&self, deployed: &[Service], needs: &SortedMap<String, Vec<String>>) -> Vec<Service> {
+    pub fn services(&self, deployed: &[Service], needs: &BTreeMap<String, Vec<String>>) -> Vec<Service> {
         let dependents = self.named_with_dependents(needs);
         let is_removed = |name: &String| match &self.target {
             Target::Stack => true,
@@ -116,7 +117,7 @@ impl Down {
     }
 
     /// Compose removes a service's dependents too, but only those that the command has selected anyway.
-    fn named_with_dependents(&self, needs: &SortedMap<String, Vec<String>>) -> Names {
+    fn named_with_dependents(&self, needs: &BTreeMap<String, Vec<String>>) -> Names {
         let Target::Project { named, .. } = &self.target else { return Names::new() };
         let mut names = named.clone();
         loop {
@@ -282,7 +283,7 @@ fn owner(spec: &ServiceSpec) -> &String {
     spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)
 }
 
-fn kind_by_labels(labels: &SortedMap<String, String>) -> Kind {
+fn kind_by_labels(labels: &BTreeMap<String, String>) -> Kind {
     if labels.contains_key(FILL_FROM) {
         Kind::ProjectPath
     } else if labels.contains_key(ANONYMOUS) {

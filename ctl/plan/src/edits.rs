@@ -8,10 +8,10 @@ mod inference;
 mod overwrite;
 mod recovery;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 
 pub use self::inference::infer_record;
 pub use self::overwrite::{Fetch, parts_of};
@@ -32,8 +32,8 @@ pub struct LocalFile {
 }
 
 /// By their paths in the volume, so a directory comes before its entries.
-pub type LocalFiles = SortedMap<String, LocalFile>;
-pub type RemoteFiles = SortedMap<String, FileState>;
+pub type LocalFiles = BTreeMap<String, LocalFile>;
+pub type RemoteFiles = BTreeMap<String, FileState>;
 
 /// What to do to the copy on one node.
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl<'a> Comparison<'a> {
     /// Returns the paths whose state in the copy [`Self::send`] needs.
     #[must_use]
     pub fn paths_to_examine(&self) -> Vec<String> {
-        let mut paths: SortedSet<String> = self.edited_paths().into_iter().cloned().collect();
+        let mut paths: BTreeSet<String> = self.edited_paths().into_iter().cloned().collect();
         paths.extend(self.update.paths.keys().map(|path| self.update.volume.key(path)));
         paths.into_iter().collect()
     }
@@ -145,7 +145,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns the paths that the checkout or the record has.
-    fn known_paths(&self) -> SortedSet<&'a String> {
+    fn known_paths(&self) -> BTreeSet<&'a String> {
         self.local.keys().chain(self.record.files.keys()).filter(|path| self.covers(path)).collect()
     }
 
@@ -232,7 +232,7 @@ impl<'a> Comparison<'a> {
         path: &String,
         change: Change<'_>,
         found: Option<&FileState>,
-        undone: &SortedSet<&String>,
+        undone: &BTreeSet<&String>,
     ) -> bool {
         let is_found = |state: Option<&FileState>| match (found, state) {
             (Some(found), Some(state)) => found.has_same_content(state),
@@ -378,7 +378,7 @@ impl Outcome {
     fn in_order(mut self) -> Self {
         let (mut deletions, mut others): (Vec<_>, Vec<_>) = self.edits.into_iter().partition(|edit| edit.new.is_none());
         deletions.reverse();
-        others.indirect_sort_by(|left, right| left.path.cmp(&right.path));
+        others.sort_by(|left, right| left.path.cmp(&right.path));
         deletions.append(&mut others);
         self.edits = deletions;
         self

@@ -1,10 +1,10 @@
 //! The bind mounts in which earlier releases keep data, and the checkout that they came from.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::HOME_PATHS_ON;
 
 use crate::directory::{Directory, normalize};
@@ -94,10 +94,10 @@ impl HeldBinds {
     pub(crate) fn find_earlier_directory(
         &mut self,
         directory: &Directory,
-        paths: &SortedSet<&Path>,
+        paths: &BTreeSet<&Path>,
         host_paths: &[PathBuf],
     ) {
-        let mut unexplained: SortedMap<&Path, usize> = SortedMap::new();
+        let mut unexplained: BTreeMap<&Path, usize> = BTreeMap::new();
         for bind in self.binds.iter().filter(|bind| bind.may_be_of_project) {
             let is_named = paths.contains(bind.path.as_path()) || host_paths.contains(&bind.path);
             if !is_named && !bind.path.starts_with(&directory.path) {
@@ -106,7 +106,7 @@ impl HeldBinds {
             }
         }
         let relative: Vec<PathBuf> = paths.iter().map(|path| directory.relative(path)).collect();
-        let mut candidates = SortedSet::new();
+        let mut candidates = BTreeSet::new();
         for path in &relative {
             candidates.extend(unexplained.keys().filter_map(|bound| directory_of(bound, path)));
         }

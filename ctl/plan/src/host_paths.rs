@@ -1,9 +1,9 @@
 //! Tells the kinds of a host's paths apart, and finds the node that has a service's host paths.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{NodeHostPaths, ServiceSpec};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::HOST_PATHS;
 
 use crate::facts::{Disk, Found, Input};
@@ -83,11 +83,8 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
 }
 
 /// Returns the node that each service must run on because of its new host paths.
-pub(crate) fn locate(
-    input: Input<'_>,
-    mounts: &[NewHostPath<'_>],
-) -> Result<SortedMap<String, Location>, Vec<Refusal>> {
-    let mut locations: SortedMap<String, Location> = SortedMap::new();
+pub(crate) fn locate(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> Result<BTreeMap<String, Location>, Vec<Refusal>> {
+    let mut locations: BTreeMap<String, Location> = BTreeMap::new();
     let mut refusals = Vec::new();
     for mount in mounts {
         let service = &mount.spec.name;
@@ -118,7 +115,7 @@ pub(crate) fn lacking_services(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> 
 pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<Refusal> {
     let client = &input.swarm.client_node;
     let is_held_here = |path: &Path| held.iter().any(|it| it.path == path && it.is_writable && it.node == *client);
-    let paths: SortedSet<&PathBuf> = uses.host_paths.iter().collect();
+    let paths: BTreeSet<&PathBuf> = uses.host_paths.iter().collect();
     let is_gone = |path: &&PathBuf| {
         may_hold_data(path, input.disk) && is_held_here(path) && input.disk.find(path) == Found::Nothing
     };

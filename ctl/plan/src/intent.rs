@@ -1,9 +1,9 @@
 //! What a command asks of a release, beside what the files say.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Full names of services, such as `shop_db`.
-pub type Names = SortedSet<String>;
+pub type Names = BTreeSet<String>;
 
 /// Whose behaviour a command promises.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Intent {
     /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
     pub renewed: Names,
     /// `--scale`: the number of replicas, by a service's full name.
-    pub scale: SortedMap<String, u64>,
+    pub scale: BTreeMap<String, u64>,
     /// `--no-start`: a service that is created or changed is left stopped, and no stopped one is started.
     pub leaves_stopped: bool,
     /// `--use-checkout`: mount this checkout's paths, although the swarm has data for them in another place.

@@ -3,11 +3,12 @@
 //! The label `shoal.compose.container` identifies a container. It is a digest of the service's definition, and a
 //! generation that rises whenever Compose would recreate the container.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{
     ReleaseRequest, ReplicatedService, RestartCondition, RestartPolicy, Service, ServiceMode, ServiceSpec, Task,
     TaskState,
 };
-use shoal_collections::SortedMap;
 use shoal_compose::{Dialect, Stack, StackService};
 use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
 
@@ -66,7 +67,7 @@ pub(crate) fn keeps_definition(input: Input<'_>, service: &str) -> bool {
 
 /// Returns whether a container of the service has ended, and nothing is about to replace it.
 pub(crate) fn has_exited(service: &Service, swarm: &SwarmFacts) -> bool {
-    let mut newest: SortedMap<(u64, &str), &Task> = SortedMap::new();
+    let mut newest: BTreeMap<(u64, &str), &Task> = BTreeMap::new();
     for task in swarm.tasks.iter().filter(|task| task.service_id == service.id) {
         let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
         let known = newest.entry((task.slot, node)).or_insert(task);

@@ -4,13 +4,13 @@
 //! name of its own and the files' definition. If the deployed service turns out to have the same mounts and settings, the
 //! task uses that one, and the template is not released.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use shoal_api::types::{
     ContainerSpec, Mount, MountType, NetworkResource, OneOffSpec, ReleaseRequest, ReplicatedService, ServiceMode,
     ServiceSpec,
 };
-use shoal_collections::SortedSet;
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL, Stack, variable_name};
 use shoal_syntax::label::{ANONYMOUS, DEPENDS_ON, HOME, PREFIX, STOPPED};
 
@@ -116,9 +116,9 @@ fn is_started(spec: &ServiceSpec, request: &ReleaseRequest, swarm: &SwarmFacts) 
 /// What a one-off task cannot change about its service, in a form that survives the swarm's normalization.
 #[derive(Debug, PartialEq, Eq)]
 struct Settings {
-    mounts: SortedSet<String>,
-    files: SortedSet<String>,
-    networks: SortedSet<String>,
+    mounts: BTreeSet<String>,
+    files: BTreeSet<String>,
+    networks: BTreeSet<String>,
     others: String,
 }
 

@@ -7,9 +7,8 @@
 mod checkouts;
 mod placement;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use self::checkouts::Verdict;
 use self::placement::Placement;
@@ -58,12 +57,12 @@ pub(crate) enum BindReason {
 }
 
 /// By path, so a directory comes before what it contains.
-pub(crate) type Decisions = SortedMap<PathBuf, Storage>;
+pub(crate) type Decisions = BTreeMap<PathBuf, Storage>;
 
 /// Decides for every path. A problem with a path is a refusal only if the command mounts that path.
 pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Result<Decisions, Vec<Refusal>> {
     let directory = Directory::of(input.stack);
-    let mut deployed_as_immutable = SortedSet::new();
+    let mut deployed_as_immutable = BTreeSet::new();
     for service in input.swarm.deployed_services() {
         let sent = sent_paths(input, &service.spec).into_values();
         deployed_as_immutable.extend(sent.map(|sent| normalize(&directory.path.join(sent.path))));
@@ -103,7 +102,7 @@ struct Decider<'a> {
     uses: &'a Uses<'a>,
     held: &'a HeldBinds,
     directory: Directory,
-    deployed_as_immutable: SortedSet<PathBuf>,
+    deployed_as_immutable: BTreeSet<PathBuf>,
     decisions: Decisions,
 }
 

@@ -1,9 +1,9 @@
 //! The plan of one release: where the project's paths live, what must be sent, and what the services become.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use shoal_api::types::{FileEdit, Mount, MountType, ReleaseRequest, ReleaseService, ServiceSpec};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::{STACK_LABEL, StackService};
 use shoal_syntax::label::STOPPED;
 
@@ -47,7 +47,7 @@ impl Questions {
         let new_paths = host_paths::new_host_paths(input, &uses, &held).into_iter().map(|mount| mount.path);
         Self {
             copies: existing_copies(input, &uses),
-            host_paths: new_paths.collect::<SortedSet<_>>().into_iter().collect(),
+            host_paths: new_paths.collect::<BTreeSet<_>>().into_iter().collect(),
         }
     }
 }
@@ -55,7 +55,7 @@ impl Questions {
 /// Returns the volumes that may have data for the paths, or for others in the project's directory.
 fn existing_copies(input: Input<'_>, uses: &Uses<'_>) -> Vec<CopyVolume> {
     let directory = Directory::of(input.stack);
-    let mut roots: SortedSet<_> = uses.paths().into_iter().flat_map(|path| path.ancestors()).collect();
+    let mut roots: BTreeSet<_> = uses.paths().into_iter().flat_map(|path| path.ancestors()).collect();
     if !roots.is_empty() {
         roots.insert(&directory.path);
     }
@@ -73,7 +73,7 @@ pub struct Plan<'a> {
     uses: Uses<'a>,
     decisions: Decisions,
     /// By service.
-    host_paths: SortedMap<String, Location>,
+    host_paths: BTreeMap<String, Location>,
     /// The services that mount a host path which no node has.
     lacking_host_path: Names,
     socket_group: SocketGroup,
@@ -194,9 +194,9 @@ impl<'a> Plan<'a> {
     }
 
     /// A user who restarts a service expects it to get the edits.
-    fn warn_of_other_checkout(&self) -> SortedSet<String> {
+    fn warn_of_other_checkout(&self) -> BTreeSet<String> {
         let Input { intent, stack, .. } = self.input;
-        let mut warnings = SortedSet::new();
+        let mut warnings = BTreeSet::new();
         for used in self.uses.all.iter().filter(|it| it.spec.is_some_and(|spec| intent.started.contains(&spec.name))) {
             if let Some(Storage::Copy(volume)) = self.decisions.get(&used.path)
                 && !self.is_needed(&used.path)
@@ -235,7 +235,7 @@ impl<'a> Plan<'a> {
         let mounter =
             Mounter { input, uses: &self.uses, decisions: &self.decisions, transfers: &self.transfers, images };
         let mut notes = Vec::new();
-        let mut external = SortedSet::new();
+        let mut external = BTreeSet::new();
         for service in &mut request.services {
             let Some(written) = input.stack.services.iter().find(|it| it.spec.name == service.spec.name) else {
                 continue;
@@ -272,7 +272,7 @@ impl<'a> Plan<'a> {
     #[must_use]
     pub fn describe_restarts(&self) -> Vec<String> {
         let Input { intent, swarm, .. } = self.input;
-        let mut restarted = SortedSet::new();
+        let mut restarted = BTreeSet::new();
         for unsent in Deployment::unsent(self.input) {
             let Unsent::Edited { service, path } = unsent else { continue };
             let is_refreshed = self.refreshed.iter().any(|it| it.spec.name == service);

@@ -1,9 +1,9 @@
 //! The ports that are published on one address: which node has the address, and how to reach them.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_api::types::{Home, PortConfig, PortProtocol, ServiceSpec};
-use shoal_collections::SortedMap;
 use shoal_compose::Stack;
 
 use crate::facts::SwarmFacts;
@@ -30,7 +30,7 @@ pub(crate) fn node_with_address<'a>(spec: &ServiceSpec, swarm: &'a SwarmFacts) -
 #[must_use]
 pub fn describe_homes(stack: &Stack, homes: &[Home], swarm: &SwarmFacts) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut by_node: SortedMap<&str, Vec<&str>> = SortedMap::new();
+    let mut by_node: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for home in homes {
         if let Some(service) = stack.services.iter().find(|service| service.spec.name == home.service) {
             by_node.entry(&home.hostname).or_default().push(&home.service);

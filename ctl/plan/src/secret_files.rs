@@ -3,10 +3,10 @@
 //!
 //! They are entries of the label `shoal.sent-paths`, under `secret:NAME` or `config:NAME` in place of a mount's target.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::ServiceSpec;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::{DataSource, Stack};
 
 use crate::directory::{Directory, normalize};
@@ -108,9 +108,9 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
 /// of a secret the next time that they are updated, so a test's password could reach production. `prunes` says that the
 /// release removes the services that are not in the files.
 #[must_use]
-pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName, &ServiceSpec> {
+pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName, &ServiceSpec> {
     let Input { stack, intent, swarm, .. } = input;
-    let mut protected = SortedMap::new();
+    let mut protected = BTreeMap::new();
     if intent.meaning == Meaning::Swarm {
         return protected;
     }
@@ -140,8 +140,8 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> SortedMap<SecretName
 /// Returns the secrets and configs that a one-off task takes as the swarm has them: those whose files have not changed
 /// since they were sent. The swarm may have a later version, from `shoal secret update`.
 #[must_use]
-pub fn unedited_secrets(input: Input<'_>) -> SortedSet<SecretName> {
-    let mut unedited = SortedSet::new();
+pub fn unedited_secrets(input: Input<'_>) -> BTreeSet<SecretName> {
+    let mut unedited = BTreeSet::new();
     if input.intent.one_off.is_none() {
         return unedited;
     }

@@ -1,10 +1,10 @@
 //! Reads and writes the labels `shoal.sent-paths` and `shoal.checkout`, which record the origin of a service's files.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use shoal_api::types::ServiceSpec;
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{CHECKOUT, SENT_PATHS};
 
 use crate::directory::{normalize, short_digest};
@@ -22,7 +22,7 @@ pub(crate) struct SentPath {
 }
 
 /// By the mount's target.
-pub(crate) type SentPaths = SortedMap<String, SentPath>;
+pub(crate) type SentPaths = BTreeMap<String, SentPath>;
 
 impl SentPath {
     pub(crate) fn new(input: Input<'_>, relative: &Path, fingerprint: String) -> Self {

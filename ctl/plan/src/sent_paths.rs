@@ -3,10 +3,10 @@
 //! Compose shows an edit to every container at once, even to one whose definition has since changed in the files. A
 //! service therefore has a label with the paths of its immutable copies, from which its bind mounts can be restored.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{BindOptions, FileTarget, Mount, MountType, Service, ServiceSpec};
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_syntax::project_files;
 
 use crate::directory::{Directory, normalize};
@@ -69,7 +69,7 @@ impl Deployment {
 
     /// Returns the secrets and configs that the release must contain, besides those of the services that it defines.
     #[must_use]
-    pub fn edited_secrets(&self, input: Input<'_>) -> SortedSet<EditedSecret> {
+    pub fn edited_secrets(&self, input: Input<'_>) -> BTreeSet<EditedSecret> {
         self.refreshed.iter().flat_map(|service| secret_files::edited(input, &service.spec)).collect()
     }
 
@@ -107,8 +107,8 @@ pub fn differs_from_deployed(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
         let container = container_mut(&mut spec);
         container.configs.iter_mut().for_each(|config| config.config_id.clear());
         container.secrets.iter_mut().for_each(|secret| secret.secret_id.clear());
-        container.configs.indirect_sort_by_key(|config| format!("{config:?}"));
-        container.secrets.indirect_sort_by_key(|secret| format!("{secret:?}"));
+        container.configs.sort_by_key(|config| format!("{config:?}"));
+        container.secrets.sort_by_key(|secret| format!("{secret:?}"));
         spec
     };
     swarm.deployed(&spec.name).is_none_or(|deployed| comparable(deployed) != comparable(spec))

@@ -3,9 +3,10 @@
 //!
 //! Its JSON form is stored data: later releases must read it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use shoal_api::types::{FileState, Timestamp};
-use shoal_collections::SortedMap;
 
 use crate::limits::FETCHING_CHECKOUTS_MAX;
 
@@ -17,8 +18,8 @@ pub const RECORD_PATH: &str = ".shoal-sent.json";
 #[serde(default)]
 pub struct SentRecord {
     /// The paths that services have mounted. The copy has nothing outside them.
-    pub paths: SortedMap<String, MountedPath>,
-    pub files: SortedMap<String, FileRecord>,
+    pub paths: BTreeMap<String, MountedPath>,
+    pub files: BTreeMap<String, FileRecord>,
     /// The checkouts that have had [versions of their own](FileRecord::own), the latest last. Only the last
     /// [`FETCHING_CHECKOUTS_MAX`] still have them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -55,8 +56,8 @@ pub struct FileRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sent: Option<Version>,
     /// By checkout: the version that it fetched or restored, with its later edits. `None` if it fetched a deletion.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub own: SortedMap<String, Option<Version>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub own: BTreeMap<String, Option<Version>>,
 }
 
 impl FileRecord {

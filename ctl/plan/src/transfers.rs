@@ -1,9 +1,9 @@
 //! Lists what must be created or sent before a release, so that its services find their paths.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, TaskState, Timestamp};
-use shoal_collections::{SortedMap, SortedSet};
 
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap, short_digest};
@@ -27,7 +27,7 @@ pub struct Transfers {
     /// The missing directories to create on the client's node.
     pub directories: Vec<PathBuf>,
     /// By path.
-    pub inline_files: SortedMap<PathBuf, InlineFile>,
+    pub inline_files: BTreeMap<PathBuf, InlineFile>,
     pub trees: Vec<ImmutableTree>,
     pub copies: Vec<CopyUpdate>,
 }
@@ -36,11 +36,11 @@ pub struct Transfers {
 #[derive(Debug, Default)]
 pub struct Images {
     /// The `VOLUME` paths of each service's image, by the service's name. Those that are unknown have no entry.
-    pub volumes: SortedMap<String, Vec<String>>,
+    pub volumes: BTreeMap<String, Vec<String>>,
     /// The image of each [`ImmutableTree`], by its root.
-    pub trees: SortedMap<PathBuf, String>,
+    pub trees: BTreeMap<PathBuf, String>,
     /// The image for each [`CopyUpdate`] that needs a fill, by the volume's name.
-    pub fills: SortedMap<String, String>,
+    pub fills: BTreeMap<String, String>,
 }
 
 /// A small immutable file, which travels in the release as a config or a secret.
@@ -69,9 +69,9 @@ pub struct ImmutableTree {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyUpdate {
     pub volume: CopyVolume,
-    pub paths: SortedMap<PathBuf, MountedPath>,
+    pub paths: BTreeMap<PathBuf, MountedPath>,
     /// Those of the paths that only get edits, because no released service mounts them.
-    pub unreleased: SortedSet<PathBuf>,
+    pub unreleased: BTreeSet<PathBuf>,
     /// The paths below those that live elsewhere.
     pub left_out: Vec<PathBuf>,
     /// A node may yet have to create the volume, so it needs an image of the paths.
@@ -85,12 +85,12 @@ pub struct CopyUpdate {
 }
 
 impl CopyUpdate {
-    pub(crate) fn new(input: Input<'_>, volume: &CopyVolume, paths: SortedMap<PathBuf, MountedPath>) -> Self {
+    pub(crate) fn new(input: Input<'_>, volume: &CopyVolume, paths: BTreeMap<PathBuf, MountedPath>) -> Self {
         let users = input.swarm.services.iter().filter(|it| mounts(&it.spec).any(|mount| mount.source == volume.name));
         Self {
             volume: volume.clone(),
             paths,
-            unreleased: SortedSet::new(),
+            unreleased: BTreeSet::new(),
             left_out: Vec::new(),
             needs_fill: false,
             checkout: checkout(input),
@@ -121,7 +121,7 @@ impl Transfers {
     pub(crate) fn new(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions) -> Self {
         let directory = Directory::of(input.stack);
         let mut transfers = Self::default();
-        let mut volumes = SortedSet::new();
+        let mut volumes = BTreeSet::new();
         for (path, storage) in decisions {
             match storage {
                 Storage::Copy(volume) => drop(volumes.insert(volume)),
@@ -173,7 +173,7 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
         needs_fill || (input.intent.meaning == Meaning::Compose && !is_of_other_checkout(input, volume, path))
     };
     let deployed: Vec<PathBuf> = volume.deployed_mounts(swarm).map(|mount| volume.mounted_path(mount)).collect();
-    let mut paths = SortedMap::new();
+    let mut paths = BTreeMap::new();
     for (path, storage) in own() {
         if is_needed(path, storage, uses) || (deployed.contains(path) && covers_deployed(path)) {
             paths.insert(

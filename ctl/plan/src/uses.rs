@@ -3,10 +3,10 @@
 //! A path belongs to the project if it is in the project's directory, or if a file writes it as a relative one, such as
 //! `../shared`. Any other is a host path. All spellings of a path lead to one normalized path.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use shoal_api::types::{Mount, ServiceSpec};
-use shoal_collections::{SortedMap, SortedSet};
 
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
@@ -37,9 +37,9 @@ pub(crate) struct Uses<'a> {
     /// The normalized sources of the files' other bind mounts.
     pub(crate) host_paths: Vec<PathBuf>,
     /// The project's path for each normalized source that names one.
-    paths: SortedMap<PathBuf, PathBuf>,
+    paths: BTreeMap<PathBuf, PathBuf>,
     /// The paths that some service can write to, with their symlinks followed and not.
-    written: SortedSet<PathBuf>,
+    written: BTreeSet<PathBuf>,
 }
 
 /// A bind mount, before it is known to be the project's.
@@ -108,7 +108,7 @@ impl<'a> Uses<'a> {
     }
 
     /// Returns each path once, a directory before what it contains.
-    pub(crate) fn paths(&self) -> SortedSet<&Path> {
+    pub(crate) fn paths(&self) -> BTreeSet<&Path> {
         self.all.iter().map(|it| it.path.as_path()).collect()
     }
 

@@ -15,7 +15,6 @@ use futures_util::{Stream, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
-use shoal_collections::IndirectSort;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
 use tar::{Builder, Header};
@@ -94,7 +93,7 @@ impl<'a> Packer<'a> {
             if metadata.is_dir() {
                 let entries = fs::read_dir(&path).map_err(failed)?.map(|entry| entry.map(|entry| entry.file_name()));
                 let mut children = entries.collect::<io::Result<Vec<_>>>().map_err(failed)?;
-                children.indirect_sort();
+                children.sort();
                 pending.extend(children.iter().rev().map(|child| (path.join(child), name.join(child))));
             }
         }

@@ -1,7 +1,8 @@
 //! `shoal backup ls` and `shoal backup status`.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{Protection, RecoveryPoint, StoredBackup, Timestamp};
-use shoal_collections::SortedSet;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -28,7 +29,7 @@ pub(super) fn age(point: &RecoveryPoint) -> String {
 }
 
 pub(super) async fn backups(client: &Client, path: Option<String>, format: &ListFormat) -> Result<(), Error> {
-    let mut paths = SortedSet::from_iter(path);
+    let mut paths = BTreeSet::from_iter(path);
     if paths.is_empty() {
         let slots = fetch_status(client, None).await?.into_iter().filter(|slot| !slot.repository.is_empty());
         paths.extend(

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerSummary, PortSummary};
-use shoal_collections::IndirectSort;
 use time::OffsetDateTime;
 
 use crate::error::{EXIT_SUCCESS, Error};
@@ -117,7 +116,7 @@ fn ports(ports: &[PortSummary]) -> String {
     let ports =
         ports.iter().map(|it| ((it.kind.as_str(), it.ip.as_str()), it.private_port.into(), it.public_port.into()));
     let mut ranges = collapse_if_long(ports);
-    ranges.indirect_sort_by_key(|range| (range.target.first, range.published.first, range.key));
+    ranges.sort_by_key(|range| (range.target.first, range.published.first, range.key));
     ranges.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 

@@ -1,5 +1,6 @@
 //! The flags that describe a container, shared by `create` and `run`, and their conversion to a create request.
 
+use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -7,7 +8,6 @@ use shoal_api::types::{
     ContainerConfig, ContainerCreateRequest, DeviceMapping, DeviceRequest, Empty, HostConfig, LogConfig, MountType,
     RestartPolicyConfig, Ulimit,
 };
-use shoal_collections::SortedMap;
 use shoal_syntax::host_access::Device;
 
 use super::network_options::NetworkOptions;
@@ -307,7 +307,7 @@ impl StorageOptions {
 impl ResourceOptions {
     fn into_host_config(self) -> HostConfig {
         let bytes = |amount: Option<Bytes>| amount.map_or(0, |amount| amount.0);
-        let ulimits: SortedMap<_, _> = self.ulimit.into_iter().map(|it| (it.name, (it.soft, it.hard))).collect();
+        let ulimits: BTreeMap<_, _> = self.ulimit.into_iter().map(|it| (it.name, (it.soft, it.hard))).collect();
         HostConfig {
             cgroup_parent: self.cgroup_parent.unwrap_or_default(),
             cpu_period: self.cpu_period.unwrap_or_default(),

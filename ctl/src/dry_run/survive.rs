@@ -6,7 +6,6 @@ use std::fmt::Write;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{DomainSurvival, Survival};
-use shoal_collections::IndirectSort;
 use shoal_syntax::human::counted;
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
@@ -44,7 +43,7 @@ pub(crate) async fn survive(args: SurviveArgs, client: &Client) -> Result<u8, Er
 }
 
 fn text(mut analysis: Survival) -> String {
-    analysis.domains.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+    analysis.domains.sort_by(|left, right| natural(&left.name, &right.name));
     let headers = ["LOST", "SURVIVED", "HOSTS"].map(str::to_owned).to_vec();
     let table = aligned(&std::iter::once(headers).chain(analysis.domains.iter().map(row)).collect::<Vec<_>>());
     let mut text: String = table.lines().map(|line| line.trim_end().to_owned() + "\n").collect();

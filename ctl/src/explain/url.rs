@@ -1,11 +1,11 @@
 //! Explains a URL: the tasks that would get its request, or what is in the way. DNS is asked from the client's machine.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use shoal_api::types::RouteList;
-use shoal_collections::SortedSet;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -21,7 +21,7 @@ use crate::transport::Client;
 pub(super) struct UrlExplanation {
     #[serde(rename = "URL")]
     url: String,
-    addresses: SortedSet<IpAddr>,
+    addresses: BTreeSet<IpAddr>,
     problems: Vec<String>,
     #[serde(flatten)]
     list: RouteList,
@@ -124,7 +124,7 @@ impl UrlExplanation {
 }
 
 /// Browsers and curl resolve `.localhost` themselves.
-async fn resolve(host: &str) -> SortedSet<IpAddr> {
+async fn resolve(host: &str) -> BTreeSet<IpAddr> {
     if host.ends_with(".localhost") {
         return [Ipv4Addr::LOCALHOST.into()].into();
     }

@@ -1,8 +1,7 @@
 //! Parses a service's references to networks, secrets and configs, in short and long syntax.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
-
-use shoal_collections::SortedMap;
 
 use super::csv::{CsvError, fields, key_value, required};
 
@@ -11,7 +10,7 @@ use super::csv::{CsvError, fields, key_value, required};
 pub(crate) struct NetworkFlag {
     pub(crate) target: String,
     pub(crate) aliases: Vec<String>,
-    pub(crate) driver_options: SortedMap<String, String>,
+    pub(crate) driver_options: BTreeMap<String, String>,
 }
 
 /// A secret or config reference and its file in the container.

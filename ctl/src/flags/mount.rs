@@ -1,9 +1,9 @@
 //! `--mount type=bind,source=/a,target=/b,readonly`.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use shoal_api::types::{BindOptions, Driver, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
-use shoal_collections::SortedMap;
 
 use super::csv::{CsvError, boolean, fields, invalid_value, key_value, required};
 use super::enum_value::parse_enum;
@@ -163,7 +163,7 @@ fn kind(value: &str) -> Result<MountType, CsvError> {
         .map_err(|_| invalid_value("type", value, "use volume, bind, tmpfs, image or cluster"))
 }
 
-fn add(map: &mut SortedMap<String, String>, pair: &str) {
+fn add(map: &mut BTreeMap<String, String>, pair: &str) {
     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
     map.insert(key.to_owned(), value.to_owned());
 }

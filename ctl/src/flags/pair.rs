@@ -1,10 +1,10 @@
 //! `key=value` flags: labels, options, environment variables, filters.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::Path;
 use std::str::FromStr;
 
-use shoal_collections::{SortedMap, SortedSet};
 pub(crate) use shoal_compose::variable_name;
 
 use crate::error::{Error, PairError};
@@ -63,7 +63,7 @@ pub(crate) fn variable(text: &str) -> Result<String, PairError> {
 }
 
 /// Converts pairs to a map. The last value of a key wins.
-pub(crate) fn to_map(pairs: &[Pair]) -> SortedMap<String, String> {
+pub(crate) fn to_map(pairs: &[Pair]) -> BTreeMap<String, String> {
     pairs.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect()
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> R
         all.extend(read_pairs(path.as_ref(), inherited)?);
     }
     all.extend(variables.iter().map(|variable| with_inherited_value(variable)));
-    let mut later = SortedSet::new();
+    let mut later = BTreeSet::new();
     all.reverse();
     all.retain(|variable| later.insert(variable_name(variable).to_owned()) || !variable.contains('='));
     all.reverse();
@@ -93,7 +93,7 @@ pub(crate) fn environment(files: &[impl AsRef<Path>], variables: &[String]) -> R
 }
 
 /// Builds the labels from `--label-file` and `--label`. The last value of a key wins, and the files come first.
-pub(crate) fn labels(files: &[impl AsRef<Path>], labels: &[Pair]) -> Result<SortedMap<String, String>, Error> {
+pub(crate) fn labels(files: &[impl AsRef<Path>], labels: &[Pair]) -> Result<BTreeMap<String, String>, Error> {
     let mut all = Vec::new();
     for path in files {
         let lines = read_pairs(path.as_ref(), |name| Some(name.to_owned()))?;

@@ -6,12 +6,12 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use shoal_api::types::{
     ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, NetworkResource, Node, NodeRole, SwarmSpec,
 };
-use shoal_collections::SortedSet;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH};
 
 use super::addresses::{self, DEFAULT_POOL, Site, Subnet, is_public};
@@ -150,7 +150,7 @@ impl Plan {
     /// Returns the addresses from which a firewall must admit the nodes other than the one at `own`.
     pub(super) fn sources(&self, own: Option<IpAddr>) -> Vec<IpAddr> {
         let all = self.steps.iter().filter_map(|step| step.address).chain(self.peers.iter().copied());
-        all.filter(|address| Some(*address) != own).collect::<SortedSet<_>>().into_iter().collect()
+        all.filter(|address| Some(*address) != own).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     pub(super) fn opens_firewalls(&self, request: &Request) -> bool {
@@ -392,8 +392,8 @@ impl Plan {
         let tested: Vec<(&str, &Trial)> = hosts.iter().filter_map(|it| Some((&*it.name, it.trial.as_ref()?))).collect();
         let ports = self.openings.ports();
         let blocked = |name: &str, address: Option<IpAddr>| {
-            let mut senders = SortedSet::new();
-            let mut closed = SortedSet::new();
+            let mut senders = BTreeSet::new();
+            let mut closed = BTreeSet::new();
             for (sender, trial) in &tested {
                 for target in trial.unreachable.iter().filter(|it| it.host == name && Some(it.address) == address) {
                     if target.token.is_empty() || ports.contains(&target.port) {

@@ -3,13 +3,13 @@
 //! Just before its reboot, a node gets its boot ID as the label `shoal.reboot-from`, and keeps it until the whole command
 //! has finished. A second run therefore knows which hosts are done, and the managers that tasks should return to them.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
-use shoal_collections::SortedSet;
 use shoal_fs::chain;
 use shoal_syntax::label::{self, MAINTENANCE, REBOOT_FROM};
 use shoal_syntax::reason::READY_TO_REBOOT;
@@ -213,10 +213,10 @@ async fn finish(rollout: &Rollout) -> Result<(), Error> {
 
 /// Returns whether some slot has two tasks on ready nodes.
 fn is_migrating(tasks: &[Task], nodes: &[Node]) -> bool {
-    let ready: SortedSet<&String> =
+    let ready: BTreeSet<&String> =
         nodes.iter().filter(|node| node.status.state == NodeState::Ready).map(|node| &node.id).collect();
     let is_active = |task: &&Task| task.status.state <= TaskState::Running && ready.contains(&task.node_id);
-    let mut slots = SortedSet::new();
+    let mut slots = BTreeSet::new();
     let mut replicas = tasks.iter().filter(is_active).filter(|task| task.slot > 0 && task.job_iteration.is_none());
     replicas.any(|task| !slots.insert((&task.service_id, task.slot)))
 }

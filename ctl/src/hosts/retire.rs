@@ -2,12 +2,13 @@
 //!
 //! Each step is skipped if it is done, so a second run continues the first.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use shoal_api::types::{
     ContainerSummary, DiskUsage, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task,
     Volume, VolumeRecord,
 };
-use shoal_collections::SortedSet;
 
 use super::locate::LocateFlags;
 use super::spare::writes_to_host;
@@ -193,7 +194,7 @@ fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
     let host = &node.description.hostname;
     let containers = tasks.iter().filter(|task| task.slot > 0).flat_map(|task| &task.spec.container_spec);
     let mounts = containers.flat_map(|container| &container.mounts).filter(|mount| writes_to_host(mount));
-    let paths: SortedSet<&str> = mounts.map(|mount| mount.source.as_str()).collect();
+    let paths: BTreeSet<&str> = mounts.map(|mount| mount.source.as_str()).collect();
     let hint = format!("save what you need from it, and run `shoal node update --availability drain {host}`");
     paths.into_iter().map(|path| Error::usage(format!("a task keeps data in {path} on {host}"), hint.clone())).collect()
 }
@@ -229,7 +230,7 @@ fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Vo
     let has_data = |volume: &&Volume| {
         volume.labels.contains_key(ANONYMOUS_LABEL) && volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0)
     };
-    let with_data: SortedSet<&String> = volumes.iter().filter(has_data).map(|volume| &volume.name).collect();
+    let with_data: BTreeSet<&String> = volumes.iter().filter(has_data).map(|volume| &volume.name).collect();
     let hint = format!("save what you need from it, and run `shoal node update --availability drain {host}`");
     let mut problems = Vec::new();
     for container in containers.iter().filter(|it| it.state == "running" && it.labels.contains_key(TASK_LABEL)) {

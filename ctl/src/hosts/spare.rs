@@ -1,9 +1,10 @@
 //! Decides without I/O in which order hosts restart, whether the swarm can spare one, and whether it has recovered.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_api::types::{
     Mount, MountType, Node, NodeAvailability, NodeState, Reachability, Service, ServiceLoss, Survival, Task,
 };
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_syntax::human::counted;
 use shoal_syntax::label::{HOME, MAINTENANCE};
 
@@ -46,7 +47,7 @@ pub(super) fn sort(nodes: &mut [Node]) {
         let role = node.manager_status.as_ref().map_or(2, |status| u8::from(status.leader));
         (!is_in_maintenance(node), role)
     };
-    nodes.indirect_sort_by(|left, right| {
+    nodes.sort_by(|left, right| {
         rank(left).cmp(&rank(right)).then(natural(&left.description.hostname, &right.description.hostname))
     });
 }
@@ -83,7 +84,7 @@ impl Snapshot {
         if !domain.whole || domain.left_out > 0 {
             verdict.notes.push("not all services were checked, because the analysis reached its limit".to_owned());
         }
-        let with_tasks: SortedSet<&str> = tasks.iter().map(|task| task.service_id.as_str()).collect();
+        let with_tasks: BTreeSet<&str> = tasks.iter().map(|task| task.service_id.as_str()).collect();
         for service in self.services.iter().filter(|service| with_tasks.contains(service.id.as_str())) {
             let loss = domain.losses.iter().find(|loss| loss.service_id == service.id);
             if service.job_status.is_none() {
@@ -141,7 +142,7 @@ impl Snapshot {
 
     /// Names a node that was healthy and is not among `nodes` now, unless it has been removed.
     pub(super) fn missing_node(&self, nodes: &[Node]) -> Option<String> {
-        let healthy: SortedSet<&str> =
+        let healthy: BTreeSet<&str> =
             self.nodes.iter().filter(|node| absence(node).is_none()).map(|node| node.id.as_str()).collect();
         nodes.iter().filter(|node| healthy.contains(node.id.as_str())).find_map(absence)
     }
@@ -156,7 +157,7 @@ impl Snapshot {
 
     /// Names a service that has fewer running tasks than it had, and than it now wants.
     pub(super) fn short_service(&self, services: &[Service]) -> Option<String> {
-        let earlier: SortedMap<&str, u64> =
+        let earlier: BTreeMap<&str, u64> =
             self.services.iter().map(|service| (service.id.as_str(), task_counts(service).0)).collect();
         services.iter().filter(|service| service.job_status.is_none()).find_map(|service| {
             let (running, desired) = task_counts(service);

@@ -2,6 +2,7 @@
 //!
 //! The daemon cancels a build when its connection closes, so Ctrl-C needs no handler.
 
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,6 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::ProgressMessage;
-use shoal_collections::SortedMap;
 use shoal_compose::Build;
 use shoal_syntax::human::byte_size;
 
@@ -191,7 +191,7 @@ pub(crate) async fn build_for_stack(
 }
 
 /// The values of a build's secrets, by ID.
-type Secrets = SortedMap<String, Vec<u8>>;
+type Secrets = BTreeMap<String, Vec<u8>>;
 
 async fn start(args: &BuildArgs, context: Context, secrets: Secrets, client: &Client) -> Result<JsonStream, Error> {
     let call = request(args, &secrets, client)?
@@ -206,7 +206,7 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
     // An argument without a value here or in the environment keeps the Dockerfile's default.
     let variables = args.build_arg.iter().map(|text| with_inherited_value(text)).collect();
     let variables = client.endpoint().with_proxy_variables(variables)?;
-    let variables: SortedMap<&str, &str> = variables.iter().filter_map(|text| text.split_once('=')).collect();
+    let variables: BTreeMap<&str, &str> = variables.iter().filter_map(|text| text.split_once('=')).collect();
     let mut call = client
         .post("/build", BUILD)
         .query("shoal.client", "1")
@@ -223,7 +223,7 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
     call = args.tag.iter().fold(call, |call, tag| call.query("t", tag));
     call = args.add_host.iter().fold(call, |call, it| call.query("extrahosts", format!("{}:{}", it.name, it.address)));
     let bytes: u64 = secrets.values().map(|value| value.len() as u64).sum();
-    let secrets: SortedMap<_, _> = secrets.iter().map(|(id, value)| (id, STANDARD.encode(value))).collect();
+    let secrets: BTreeMap<_, _> = secrets.iter().map(|(id, value)| (id, STANDARD.encode(value))).collect();
     if bytes > BUILD_SECRETS_BYTES_MAX {
         let message =
             format!("the secrets total {}; the limit is {}", byte_size(bytes), byte_size(BUILD_SECRETS_BYTES_MAX));

@@ -2,6 +2,7 @@
 //!
 //! Every message of these methods has at most one field of bytes, which is how prost encodes [`Bytes`].
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,6 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::TokioExecutor;
-use shoal_collections::SortedMap;
 use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
@@ -26,9 +26,9 @@ use crate::transport::call::Call;
 
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    agents: SortedMap<String, Agent>,
+    agents: BTreeMap<String, Agent>,
     /// The URL of each named context.
-    contexts: SortedMap<String, String>,
+    contexts: BTreeMap<String, String>,
     /// The daemon asks for them by position, so it can read no other directory.
     directories: Vec<PathBuf>,
 }

@@ -9,9 +9,8 @@ mod members;
 mod services;
 mod volumes;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::fleet::Fleet;
 use super::groups::Group;
@@ -170,9 +169,9 @@ fn member_ids(group: &Group) -> impl Iterator<Item = &String> {
 /// group that has gained a member since it left.
 fn refresh(stored: &[Record], groups: &[Group], inventory: &Inventory) -> (Vec<Record>, Vec<Error>) {
     let left = || stored.iter().filter(|record| record.phase != Phase::Docker);
-    let owners: SortedMap<&String, &String> =
+    let owners: BTreeMap<&String, &String> =
         left().flat_map(|record| member_ids(&record.group).map(|id| (id, &record.group.name))).collect();
-    let moved: SortedSet<_> = left().flat_map(|record| &record.group.volumes).map(|it| (&it.host, &it.name)).collect();
+    let moved: BTreeSet<_> = left().flat_map(|record| &record.group.volumes).map(|it| (&it.host, &it.name)).collect();
     let mut records: Vec<Record> = left().cloned().collect();
     let mut conflicts = Vec::new();
     for group in groups {

@@ -1,8 +1,9 @@
 //! `shoal migrate finish`: ends Docker's swarm and its daemons, once every group serves in Shoal. Deletes no volume.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::join_all;
 use shoal_api::types::{LocalNodeState, SystemInfo};
-use shoal_collections::SortedSet;
 
 use super::fleet::Fleet;
 use super::groups::{self, Group};
@@ -89,7 +90,7 @@ async fn check(fleet: &Fleet) -> Result<(), Error> {
 /// Names what Docker has beyond the groups that have `moved`, including what was created since they did.
 pub(super) fn left_in_docker(in_docker: &[Group], moved: &[Group]) -> Vec<String> {
     let members = |groups: &[Group]| {
-        let mut all = SortedSet::new();
+        let mut all = BTreeSet::new();
         for group in groups {
             all.extend(group.services.iter().map(|it| (format!("service {}", it.name), it.id.clone())));
             all.extend(group.containers.iter().map(|it| (format!("container {}", it.name), it.id.clone())));

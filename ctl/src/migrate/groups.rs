@@ -4,9 +4,10 @@
 //! stack or project, on one network, or with one volume or writable host path are in one group. Stopping them in Docker changes no group's
 //! name or members, but it loses the tasks, from which slots and volumes are known.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 use shoal_api::types::{ContainerInspect, MountPoint, MountType, RestartCondition, TaskState, Volume};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::inventory::{DockerHost, DockerService, Inventory};
 
@@ -32,7 +33,7 @@ pub(super) struct GroupService {
     pub(super) version: u64,
     pub(super) name: String,
     /// The host of each slot that has mounted a volume or a host path. Empty for a global service.
-    pub(super) slots: SortedMap<u64, String>,
+    pub(super) slots: BTreeMap<u64, String>,
     /// It is a job, or a service that is not restarted, and all its tasks have ended. It must not run again.
     pub(super) is_completed: bool,
 }
@@ -94,13 +95,13 @@ pub(super) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
     for host in &inventory.hosts {
         members.extend(host.containers.iter().map(|container| container_member(inventory, host, container)));
     }
-    let mut tied: SortedMap<&Tie, Vec<usize>> = SortedMap::new();
+    let mut tied: BTreeMap<&Tie, Vec<usize>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         member.ties.iter().for_each(|tie| tied.entry(tie).or_default().push(index));
     }
     let mut unused = Group { name: UNUSED_VOLUMES.to_owned(), ..Group::default() };
     let others = begun.iter().filter(|group| group.name != UNUSED_VOLUMES);
-    let moved: SortedSet<&String> = others.flat_map(|group| &group.volumes).map(|volume| &volume.name).collect();
+    let moved: BTreeSet<&String> = others.flat_map(|group| &group.volumes).map(|volume| &volume.name).collect();
     for host in &inventory.hosts {
         let is_unused = |name: &String| {
             !is_anonymous(name) && !moved.contains(name) && !tied.contains_key(&Tie::Volume(name.clone()))
@@ -108,8 +109,8 @@ pub(super) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
         let volumes = host.volumes.values().filter(|volume| is_unused(&volume.name) && volume.cluster_volume.is_none());
         unused.volumes.extend(volumes.map(|volume| GroupVolume::new(host, volume)));
     }
-    let mut groups: SortedMap<String, Group> = SortedMap::new();
-    let mut seen = SortedSet::new();
+    let mut groups: BTreeMap<String, Group> = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for start in 0..members.len() {
         let mut found = Vec::new();
         let mut waiting = vec![start];
@@ -133,10 +134,10 @@ pub(super) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
 
 /// Returns the volumes with data that are in none of `groups`: copies on other hosts, and unused anonymous volumes.
 pub(super) fn uncopied_volumes(inventory: &Inventory, groups: &[&Group]) -> Vec<GroupVolume> {
-    let copied: SortedSet<_> = groups.iter().flat_map(|it| &it.volumes).map(|it| (&it.host, &it.name)).collect();
+    let copied: BTreeSet<_> = groups.iter().flat_map(|it| &it.volumes).map(|it| (&it.host, &it.name)).collect();
     let mut left = Vec::new();
     for host in &inventory.hosts {
-        let of_tasks: SortedSet<&str> = host.tasks.values().flat_map(|(_, mounts)| volume_names(mounts)).collect();
+        let of_tasks: BTreeSet<&str> = host.tasks.values().flat_map(|(_, mounts)| volume_names(mounts)).collect();
         let goes_with_task = |name: &str| is_anonymous(name) && of_tasks.contains(name);
         let volumes = host.volumes.values().filter(|it| !copied.contains(&(&host.name, &it.name)));
         left.extend(volumes.filter(|it| !goes_with_task(&it.name)).map(|volume| GroupVolume::new(host, volume)));
@@ -147,9 +148,9 @@ pub(super) fn uncopied_volumes(inventory: &Inventory, groups: &[&Group]) -> Vec<
 
 fn merge(members: &[&Member]) -> Option<Group> {
     let (_, name) = members.iter().map(|member| (!member.has_stack, &member.group.name)).min()?;
-    let mut services = SortedMap::new();
-    let mut containers = SortedMap::new();
-    let mut volumes = SortedMap::new();
+    let mut services = BTreeMap::new();
+    let mut containers = BTreeMap::new();
+    let mut volumes = BTreeMap::new();
     for Member { group, .. } in members {
         services.extend(group.services.iter().map(|it| (&it.name, it.clone())));
         containers.extend(group.containers.iter().map(|it| ((&it.host, &it.name), it.clone())));
@@ -191,7 +192,7 @@ fn service_member(inventory: &Inventory, docker: &DockerService) -> Member {
         let network = inventory.network(&attachment.target);
         member.ties.extend(network.filter(|it| !is_predefined(&it.name)).map(|it| Tie::Network(it.id.clone())));
     }
-    let mut slots = SortedMap::new();
+    let mut slots = BTreeMap::new();
     for task in tasks {
         let Some(host) = inventory.host(&task.host) else { continue };
         let named: Vec<&str> = volume_names(&task.mounts).filter(|name| !is_anonymous(name)).collect();

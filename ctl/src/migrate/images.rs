@@ -3,9 +3,10 @@
 //! An image with a digest is pulled, because a copy from Docker would lose the digest. Any other is copied and pinned to
 //! its ID. Every manager gets those, since a deploy through a manager that lacks one would remove the pin.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::{join_all, try_join_all};
 use shoal_api::types::{ImageInspect, ImageSummary, Platform};
-use shoal_collections::SortedSet;
 
 use super::fleet::Fleet;
 use super::inventory::{DockerHost, Inventory};
@@ -34,10 +35,10 @@ pub(super) fn holders<'a>(
 }
 
 pub(super) fn has_one_architecture(inventory: &Inventory, reference: &str) -> bool {
-    holders(inventory, reference).map(|(host, _)| &host.info.architecture).collect::<SortedSet<_>>().len() == 1
+    holders(inventory, reference).map(|(host, _)| &host.info.architecture).collect::<BTreeSet<_>>().len() == 1
 }
 
-pub(super) fn of_services(inventory: &Inventory) -> SortedSet<&str> {
+pub(super) fn of_services(inventory: &Inventory) -> BTreeSet<&str> {
     let containers = inventory.services.iter().flat_map(|docker| &docker.service.spec.task_template.container_spec);
     containers.map(|container| container.image.as_str()).collect()
 }
@@ -67,7 +68,7 @@ pub(super) fn bytes(inventory: &Inventory, name: &str) -> u64 {
         let found = holders(inventory, reference).find(|(holder, _)| takes_all || holder.name == name);
         images.extend(found.map(|(_, image)| image));
     }
-    let distinct: SortedSet<(&String, i64)> = images.iter().map(|image| (&image.id, image.size)).collect();
+    let distinct: BTreeSet<(&String, i64)> = images.iter().map(|image| (&image.id, image.size)).collect();
     distinct.iter().map(|(_, size)| 2 * u64::try_from(*size).unwrap_or(0)).sum()
 }
 

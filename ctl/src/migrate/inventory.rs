@@ -1,12 +1,13 @@
 //! Reads what Docker has. Everything in it is untrusted text.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use shoal_api::types::{
     ClusterInfo, Config, ContainerInspect, ContainerSummary, ImageSummary, MountPoint, NetworkResource, Node, Secret,
     Service, SystemInfo, Task, TaskState, Volume, VolumeListResponse,
 };
-use shoal_collections::{IndirectSort, SortedMap};
 
 use super::fleet::Fleet;
 use crate::error::Error;
@@ -60,10 +61,10 @@ pub(super) struct DockerHost {
     /// The networks with the scope "local".
     pub(super) networks: Vec<NetworkResource>,
     /// By name. Those with data on this host have `usage_data`.
-    pub(super) volumes: SortedMap<String, Volume>,
+    pub(super) volumes: BTreeMap<String, Volume>,
     pub(super) images: Vec<ImageSummary>,
     /// The image and the mounts of each task's container, by the task's ID.
-    pub(super) tasks: SortedMap<String, (String, Vec<MountPoint>)>,
+    pub(super) tasks: BTreeMap<String, (String, Vec<MountPoint>)>,
 }
 
 impl Inventory {
@@ -80,7 +81,7 @@ impl Inventory {
         inventory.configs = docker.get("/configs", "list Docker's configs").fetch().await?;
         let mut services: Vec<Service> = docker.get("/services", "list Docker's services").fetch().await?;
         services.retain(|service| service.spec.name != super::secrets::READER);
-        services.indirect_sort_by_key(|service| service.id.clone());
+        services.sort_by_key(|service| service.id.clone());
         for mut service in services {
             // A list of all tasks, with their history, would take the most memory by far.
             let filters = Filters::from([("service".to_owned(), [(service.id.clone(), true)].into())]);
@@ -122,7 +123,7 @@ impl Inventory {
 
     fn last_tasks(&self, tasks: Vec<Task>) -> Vec<DockerTask> {
         let rank = |task: &Task| (task.status.state == TaskState::Running, task.created_at);
-        let mut last: SortedMap<(u64, String), Task> = SortedMap::new();
+        let mut last: BTreeMap<(u64, String), Task> = BTreeMap::new();
         for task in tasks {
             let has_container = task.status.container_status.as_ref().is_some_and(|it| !it.container_id.is_empty());
             let key = (task.slot, if task.slot == 0 { task.node_id.clone() } else { String::new() });

@@ -1,7 +1,8 @@
 //! Creates in Shoal what the groups need: networks, configs, secrets and images. What an earlier run has created stays.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_api::types::{Config, NetworkResource, Secret, Timestamp};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::fleet::Fleet;
 use super::inventory::Inventory;
@@ -46,7 +47,7 @@ pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, args: &StartArgs)
     images::copy(fleet, inventory, &mut translator).await?;
     if args.with_registry_auth {
         let registries = images::of_services(inventory).into_iter().map(registry_auth::registry_of);
-        for registry in registries.collect::<SortedSet<_>>() {
+        for registry in registries.collect::<BTreeSet<_>>() {
             let header = registry_auth::for_registry(shoal, registry)?.to_header();
             translator.credentials.insert(registry.to_owned(), header);
         }
@@ -55,14 +56,14 @@ pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, args: &StartArgs)
 }
 
 /// Returns the ID and the creation time of each secret or config, by its name. The two have the same fields.
-pub(super) async fn list(shoal: &Client, kind: &str) -> Result<SortedMap<String, (String, Timestamp)>, Error> {
+pub(super) async fn list(shoal: &Client, kind: &str) -> Result<BTreeMap<String, (String, Timestamp)>, Error> {
     let all: Vec<Secret> = shoal.get(format!("/{kind}s"), "list the secrets and configs").fetch().await?;
     Ok(all.into_iter().map(|object| (object.spec.name, (object.id, object.created_at))).collect())
 }
 
 async fn copy_networks(shoal: &Client, networks: &[NetworkResource]) -> Result<(), Error> {
     let known: Vec<NetworkResource> = shoal.get("/networks", "list the networks").fetch().await?;
-    let known: SortedSet<String> = known.into_iter().map(|network| network.name).collect();
+    let known: BTreeSet<String> = known.into_iter().map(|network| network.name).collect();
     let missing = networks.iter().filter(|network| !known.contains(&network.name)).filter_map(translate::network);
     let (configurations, others): (Vec<_>, Vec<_>) = missing.partition(|request| request.config_only);
     for request in configurations.iter().chain(&others) {

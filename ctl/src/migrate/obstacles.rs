@@ -2,12 +2,12 @@
 //!
 //! The hosts' own problems come from `hosts::Run` and `settings`, and those of the specs from `admission`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use shoal_api::types::{
     ContainerInspect, LocalNodeState, MountPoint, MountType, NodeState, ServiceSpec, TaskState, UpdateState,
 };
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::human::byte_size;
 
 use super::groups::{Group, GroupService, is_anonymous, uncopied_volumes};
@@ -20,7 +20,7 @@ use crate::output::console::note;
 
 /// The subjects of each problem and its fix. `true` marks an obstacle, and `false` a warning.
 #[derive(Debug, Default)]
-pub(super) struct Findings(SortedMap<(bool, String, String), SortedSet<String>>);
+pub(super) struct Findings(BTreeMap<(bool, String, String), BTreeSet<String>>);
 
 impl Findings {
     pub(super) fn refuse(&mut self, subject: &str, problem: impl Into<String>, fix: impl Into<String>) {
@@ -222,7 +222,7 @@ fn check_binds(host: &DockerHost, mounts: &[MountPoint], subject: &str, findings
 #[cfg(test)]
 impl Findings {
     pub(super) fn lines(&self) -> Vec<String> {
-        let line = |((is_obstacle, problem, _), subjects): (&(bool, String, String), &SortedSet<String>)| {
+        let line = |((is_obstacle, problem, _), subjects): (&(bool, String, String), &BTreeSet<String>)| {
             let subjects = Vec::from_iter(subjects.iter().cloned()).join(", ");
             format!("{} {subjects}: {problem}", if *is_obstacle { "obstacle" } else { "warning" })
         };

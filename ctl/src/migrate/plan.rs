@@ -1,8 +1,9 @@
 //! Shows the plan with every obstacle, and then installs Shoal beside Docker and forms its swarm.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::try_join_all;
 use shoal_api::types::SwarmSpec;
-use shoal_collections::SortedSet;
 use shoal_syntax::human::{byte_size, counted};
 
 use super::fleet::Fleet;
@@ -56,7 +57,7 @@ impl<'a> Plan<'a> {
             begun.push(group);
         }
         let groups = groups::groups(&inventory, &begun);
-        let names: SortedSet<&String> = begun.iter().map(|group| &group.name).collect();
+        let names: BTreeSet<&String> = begun.iter().map(|group| &group.name).collect();
         let mut pending: Vec<&Group> = groups.iter().filter(|group| !names.contains(&group.name)).collect();
         if let Some(name) = &args.group {
             if !names.contains(name) && pending.iter().all(|group| group.name != *name) {

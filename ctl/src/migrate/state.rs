@@ -2,11 +2,12 @@
 //!
 //! Each group has a config, with its record as JSON in a label. A label can change without rotating the config.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::{LocalBoxFuture, select_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Config, ConfigSpec, RestartPolicyConfig, TaskState};
-use shoal_collections::SortedMap;
 
 use super::fleet::Fleet;
 use super::groups::Group;
@@ -28,11 +29,11 @@ pub(super) struct Record {
     pub(super) group: Group,
     pub(super) phase: Phase,
     /// By Docker's ID: how many tasks or containers of a member were ready before the move.
-    pub(super) ready: SortedMap<String, usize>,
+    pub(super) ready: BTreeMap<String, usize>,
     /// By Docker's ID: a container's restart policy before the move.
-    pub(super) policies: SortedMap<String, RestartPolicyConfig>,
+    pub(super) policies: BTreeMap<String, RestartPolicyConfig>,
     /// By host: its Unix time after the final copy from Docker, or after the last copy back. Empty during a copy back.
-    pub(super) copied_at: SortedMap<String, f64>,
+    pub(super) copied_at: BTreeMap<String, f64>,
     /// Why the last move went back. Empty if it did not.
     pub(super) failure: String,
     /// The user has moved it back, so it moves again only by name.
@@ -102,7 +103,7 @@ pub(super) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     let shoal = fleet.shoal()?;
     let filters = Filters::from([("name".to_owned(), [(PREFIX.to_owned(), true)].into())]);
     let configs: Vec<Config> = shoal.get("/configs", ACTION).filters(&filters).fetch().await?;
-    let mut records = SortedMap::new();
+    let mut records = BTreeMap::new();
     // A stack's configs, which a deployer can create, have an underscore.
     for Config { spec, .. } in configs.iter().filter(|config| !config.spec.name.contains('_')) {
         let Some(text) = spec.labels.get(LABEL) else { continue };
@@ -143,7 +144,7 @@ impl Lock {
 
 /// Locks a file on every host.
 pub(super) async fn lock(fleet: &Fleet) -> Result<Lock, Error> {
-    let hosts: SortedMap<&str, &Host> = fleet.hosts.iter().map(|host| (host.name(), host)).collect();
+    let hosts: BTreeMap<&str, &Host> = fleet.hosts.iter().map(|host| (host.name(), host)).collect();
     let mut sessions = Vec::new();
     for (name, host) in hosts {
         let failed = host.connection.failure("lock the migration");

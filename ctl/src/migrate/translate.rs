@@ -3,11 +3,12 @@
 //! A service's task spec becomes exactly what `docker stack deploy` will send to Shoal for the same file, so that such a
 //! deploy restarts nothing. Only placement and published ports may differ, because they do not replace tasks.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{
     ContainerCreateRequest, ContainerInspect, Ipam, Mount, MountType, NetworkCreateRequest, NetworkResource,
     NetworkingConfig, Platform, PublishMode, Service, ServiceSpec,
 };
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{COMPLETED, STOPPED};
 
 use super::groups::{is_anonymous, is_predefined};
@@ -30,18 +31,18 @@ const COMPOSE_IMAGE: &str = "com.docker.compose.image";
 #[derive(Debug, Default)]
 pub(super) struct Translator {
     /// By Docker's ID: the name of a network or a container, and Shoal's ID of a node, a secret or a config.
-    pub(super) ids: SortedMap<String, String>,
+    pub(super) ids: BTreeMap<String, String>,
     /// By a service's image, for those that were copied from Docker: Shoal's ID and the platform.
-    pub(super) pins: SortedMap<String, (String, Platform)>,
+    pub(super) pins: BTreeMap<String, (String, Platform)>,
     /// By a container's ID: how to name its image, and that image's ID, in Shoal.
-    pub(super) container_images: SortedMap<String, (String, String)>,
+    pub(super) container_images: BTreeMap<String, (String, String)>,
     /// By registry.
-    pub(super) credentials: SortedMap<String, String>,
+    pub(super) credentials: BTreeMap<String, String>,
 }
 
 impl Translator {
     pub(super) fn new(inventory: &Inventory) -> Self {
-        let mut ids = SortedMap::new();
+        let mut ids = BTreeMap::new();
         for network in inventory.hosts.iter().flat_map(|host| &host.networks).chain(&inventory.networks) {
             ids.insert(network.id.clone(), network.name.clone());
         }

@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::NetworkResource;
-use shoal_collections::IndirectSort;
 
 use super::change::{NetworkCreateArgs, NetworkPruneArgs, NetworkRemoveArgs, create, prune, remove};
 use super::connection::{NetworkConnectArgs, NetworkDisconnectArgs, connect, disconnect};
@@ -92,7 +91,7 @@ async fn list(args: NetworkListArgs, client: &Client) -> Result<u8, Error> {
 }
 
 fn listing(mut networks: Vec<NetworkResource>, no_trunc: bool) -> Listing {
-    networks.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+    networks.sort_by(|left, right| natural(&left.name, &right.name));
     let flag = |value: bool| if value { "true" } else { "false" };
     let row = |network: &NetworkResource| {
         let labels: Vec<String> = network.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();

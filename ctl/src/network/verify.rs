@@ -2,7 +2,6 @@
 
 use clap::Args;
 use shoal_api::types::HostVerification;
-use shoal_collections::IndirectSort;
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::output::console::print_formatted;
@@ -32,7 +31,7 @@ pub(super) async fn verify(args: NetworkVerifyArgs, client: &Client) -> Result<u
 
 fn listing(mut hosts: Vec<HostVerification>, faulty_only: bool) -> Listing {
     hosts.retain(|host| !faulty_only || !matches!(host.state.as_str(), "ok" | "down"));
-    hosts.indirect_sort_by(|left, right| natural(&left.hostname, &right.hostname));
+    hosts.sort_by(|left, right| natural(&left.hostname, &right.hostname));
     Listing {
         table: vec![("Hostname", "HOST"), ("State", "STATE"), ("Difference", "DIFFERENCE")],
         extra_columns: vec![("ID", "ID")],

@@ -1,7 +1,8 @@
 //! Waits until a drained node has no tasks or floating addresses left, or until it is clear that its tasks cannot move.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{FloatingStatus, Node, NodeState, Task, TaskState};
-use shoal_collections::SortedMap;
 use tokio::time::Instant;
 
 use crate::error::{Error, Operation, daemon_text};
@@ -69,7 +70,7 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let remaining: Vec<Task> = tasks.into_iter().filter(is_on_node).collect();
     // Tasks of a removed service are about to stop, and that service can no longer be queried.
     let wanted = remaining.iter().filter(|task| task.desired_state < TaskState::Remove);
-    let services: SortedMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
+    let services: BTreeMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
     let all = match services.is_empty() {
         true => Vec::new(),
         false => {

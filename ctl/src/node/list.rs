@@ -1,7 +1,6 @@
 //! `shoal node ls`.
 
 use shoal_api::types::{Node, NodeAvailability, NodeState, Reachability, SystemInfo, TlsInfo};
-use shoal_collections::IndirectSort;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
@@ -29,7 +28,7 @@ pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error>
 }
 
 fn listing(mut nodes: Vec<Node>, own_id: &str, swarm_tls: &TlsInfo, style: &Style) -> Listing {
-    nodes.indirect_sort_by(|left, right| natural(&left.description.hostname, &right.description.hostname));
+    nodes.sort_by(|left, right| natural(&left.description.hostname, &right.description.hostname));
     Listing {
         table: vec![
             ("ID", "ID"),

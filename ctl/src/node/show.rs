@@ -1,5 +1,6 @@
 //! `shoal node inspect` and `shoal node ps`.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use base64::Engine;
@@ -7,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
-use shoal_collections::SortedMap;
 
 use super::list::{availability, manager, state};
 use super::name::resolve;
@@ -122,7 +122,7 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
 }
 
 fn write_engine(out: &mut String, engine: &EngineDescription) -> fmt::Result {
-    let mut plugins: SortedMap<&str, Vec<&str>> = SortedMap::new();
+    let mut plugins: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     engine.plugins.iter().for_each(|plugin| plugins.entry(&plugin.kind).or_default().push(&plugin.name));
     if !plugins.is_empty() {
         writeln!(out, "Plugins:")?;

@@ -1,7 +1,6 @@
 //! Reads the managers' volume records for the commands that take a node out of service, and warns about a drain.
 
 use shoal_api::types::{Move, Node, VolumeRecord};
-use shoal_collections::IndirectSort;
 
 use crate::error::Error;
 use crate::limits::DRAIN_VOLUMES_LISTED_MAX;
@@ -35,7 +34,7 @@ pub(crate) async fn drain_warning(client: &Client, node: &Node, moves: &[Move]) 
     if records.is_empty() {
         return None;
     }
-    records.indirect_sort_by_key(|record| !record.in_use);
+    records.sort_by_key(|record| !record.in_use);
     let mut names: Vec<String> = records.iter().take(DRAIN_VOLUMES_LISTED_MAX).map(describe).collect();
     if records.len() > names.len() {
         names.push(format!("and {} more", records.len() - names.len()));

@@ -4,7 +4,6 @@
 //! to text, so the same rows serve all four formats.
 
 use serde_json::{Map, Value};
-use shoal_collections::IndirectSort;
 
 use super::table::{aligned, aligned_verbatim};
 use super::template::Template;
@@ -136,7 +135,7 @@ impl Listing {
 /// Converts a row to JSON with its keys in alphabetical order, as Docker prints it.
 fn sorted_json(row: &Row) -> Value {
     let mut pairs: Vec<_> = row.0.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-    pairs.indirect_sort_by(|left, right| left.0.cmp(&right.0));
+    pairs.sort_by(|left, right| left.0.cmp(&right.0));
     Value::Object(pairs.into_iter().collect())
 }
 

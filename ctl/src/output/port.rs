@@ -1,7 +1,6 @@
 //! Formats published ports for lists: `*:8080->80/tcp`, with consecutive ports collapsed to `*:8000-8002->80-82/tcp`.
 
 use shoal_api::types::{PortConfig, PortProtocol, PublishMode};
-use shoal_collections::IndirectSort;
 
 use crate::limits::PORTS_LISTED_MAX;
 
@@ -59,7 +58,7 @@ pub(crate) fn collapse_if_long<K: Ord>(ports: impl ExactSizeIterator<Item = (K, 
 
 fn collapse<K: Ord>(ports: impl Iterator<Item = (K, u32, u32)>) -> Vec<Range<K>> {
     let mut ports: Vec<_> = ports.collect();
-    ports.indirect_sort();
+    ports.sort();
     let mut ranges: Vec<Range<K>> = Vec::new();
     for (key, target, published) in ports {
         match ranges.last_mut() {

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use shoal_api::types::Plugin;
-use shoal_collections::IndirectSort;
 
 use crate::error::Error;
 use crate::flags::ListFlags;
@@ -24,7 +23,7 @@ pub(crate) struct ListArgs {
 pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
     let mut plugins: Vec<Plugin> =
         client.get("/plugins", "list the plugins").filters(&args.flags.filters()).fetch().await?;
-    plugins.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+    plugins.sort_by(|left, right| natural(&left.name, &right.name));
     let listing = Listing {
         table: vec![("ID", "ID"), ("Name", "NAME"), ("Description", "DESCRIPTION"), ("Enabled", "ENABLED")],
         extra_columns: vec![("PluginReference", "IMAGE")],

@@ -10,11 +10,11 @@ mod router;
 mod rule;
 
 use shoal_compose::{self as compose, STACK_LABEL};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::{ROUTE, ROUTE_BASIC_AUTH};
 
 use self::config::{Config, Service, Settings};
@@ -98,7 +98,7 @@ impl ImportArgs {
         // The output is a Compose file, whose variables will be replaced.
         print(&text.replace('$', "$$"))?;
         notes.extend(overlap::routes(&routers).flat_map(|(_, route)| route.notes.clone()));
-        notes.into_iter().collect::<SortedSet<_>>().iter().for_each(|text| note(text));
+        notes.into_iter().collect::<BTreeSet<_>>().iter().for_each(|text| note(text));
         routers.retain(|router| router.is_reported);
         for Router { name, outcome, .. } in &routers {
             if let Err(reason) = outcome {
@@ -176,7 +176,7 @@ fn add_services(config: &mut Config, document: &Value, is_own: bool) {
 
 /// An option gets the widest selector whose routes all have its value.
 fn add_labels(routers: &[Router], output: &mut Value) {
-    let mut services: SortedMap<&String, SortedMap<String, (u16, &Route)>> = SortedMap::new();
+    let mut services: BTreeMap<&String, BTreeMap<String, (u16, &Route)>> = BTreeMap::new();
     for (converted, route) in overlap::routes(routers).filter(|(_, route)| !overlap::is_replaced(route, routers)) {
         let selector = format!("{}/{}", route.term.host, route.term.path.trim_start_matches('/'));
         services.entry(&converted.service).or_default().insert(selector, (converted.port, route));

@@ -1,8 +1,9 @@
 //! `shoal route logs`: merges the nodes' access logs.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use shoal_api::types::{AccessLogEntry, AccessLogRequest, AccessLogSelection, ProxyNode, Timestamp};
-use shoal_collections::{IndirectSort, SortedMap};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -63,11 +64,11 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
     let mut request = AccessLogRequest {
         filter: args.filter.unwrap_or_default(),
         tail: args.tail,
-        after: SortedMap::new(),
+        after: BTreeMap::new(),
         selection,
     };
     let mut tail = args.tail;
-    let mut errors = SortedMap::new();
+    let mut errors = BTreeMap::new();
     loop {
         let nodes: Vec<ProxyNode> =
             client.post("/shoal/routes/logs", "read the access log").json(&request).fetch().await?;
@@ -94,7 +95,7 @@ pub(super) async fn logs(args: LogsArgs, client: &Client) -> Result<(), Error> {
                 note(&escape::line(&format!("WARNING: the requests on {hostname} are missing: {error}")));
             }
         }
-        entries.indirect_sort_by_key(|(_, entry)| entry.time.0);
+        entries.sort_by_key(|(_, entry)| entry.time.0);
         let skipped = entries.len().saturating_sub(tail.take().unwrap_or(usize::MAX));
         let rows = entries[skipped..].iter().map(|(node, entry)| row(node, entry, &style)).collect();
         print_formatted(&listing(rows).render(&style)?)?;

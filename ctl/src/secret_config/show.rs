@@ -5,7 +5,6 @@ use std::fmt::{self, Write};
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Config, Secret};
-use shoal_collections::IndirectSort;
 use time::OffsetDateTime;
 
 use super::kind::Kind;
@@ -38,7 +37,7 @@ pub(super) async fn list(kind: Kind, flags: ListFlags, client: &Client) -> Resul
 }
 
 fn listing(kind: Kind, mut all: Vec<Secret>, now: OffsetDateTime) -> Listing {
-    all.indirect_sort_by(|left, right| natural(&left.spec.name, &right.spec.name));
+    all.sort_by(|left, right| natural(&left.spec.name, &right.spec.name));
     let ago = |instant: OffsetDateTime| format!("{} ago", human::duration((now - instant).whole_seconds()));
     let row = |object: &Secret| {
         let labels: Vec<String> = object.spec.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();

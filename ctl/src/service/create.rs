@@ -1,5 +1,6 @@
 //! `shoal service create`: builds a spec from flags, resolves names to IDs, and waits for convergence.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -8,7 +9,6 @@ use shoal_api::types::{
     GenericResource, Limit, Placement, PlacementPreference, Privileges, ReplicatedJob, ReplicatedService,
     ResourceRequirements, Resources, ServiceCreateResponse, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, Ulimit,
 };
-use shoal_collections::SortedMap;
 use shoal_syntax::host_access::Device;
 use shoal_values::host_access::merge_devices;
 
@@ -201,7 +201,7 @@ impl CreateArgs {
 
     /// Returns one reservation per resource kind, sorted by kind.
     fn generic_resources(&self) -> Vec<GenericResource> {
-        let by_kind: SortedMap<&str, GenericResource> =
+        let by_kind: BTreeMap<&str, GenericResource> =
             self.generic_resource.iter().map(|amount| (amount.kind.as_str(), generic_resource(amount))).collect();
         by_kind.into_values().collect()
     }

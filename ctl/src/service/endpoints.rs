@@ -2,7 +2,6 @@
 
 use clap::Args;
 use shoal_api::types::{Service, TaskEndpoint};
-use shoal_collections::IndirectSort;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::output::console::print_formatted;
@@ -45,7 +44,7 @@ async fn fetch(client: &Client, service: &str) -> Result<Vec<TaskEndpoint>, Erro
 
 fn listing(mut endpoints: Vec<TaskEndpoint>, active_only: bool) -> Listing {
     endpoints.retain(|endpoint| !active_only || endpoint.state == "active");
-    endpoints.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+    endpoints.sort_by(|left, right| natural(&left.name, &right.name));
     Listing {
         table: vec![
             ("Name", "NAME"),

@@ -1,9 +1,10 @@
 //! `shoal service inspect`: prints services as JSON, with a template, or in a human-readable layout.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
-use shoal_collections::SortedMap;
 
 use super::pretty::pretty;
 use crate::error::{EXIT_SUCCESS, Error, FlagError, try_each};
@@ -48,9 +49,9 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
 }
 
 /// Returns network names by ID, for displaying a service's networks.
-async fn networks(client: &Client, service: &Service) -> Result<SortedMap<String, String>, Error> {
+async fn networks(client: &Client, service: &Service) -> Result<BTreeMap<String, String>, Error> {
     if service.spec.task_template.networks.is_empty() {
-        return Ok(SortedMap::new());
+        return Ok(BTreeMap::new());
     }
     let all: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
     Ok(all.into_iter().map(|network| (network.id, escape::line(&network.name))).collect())

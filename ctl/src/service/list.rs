@@ -1,7 +1,6 @@
 //! `shoal service ls`.
 
 use shoal_api::types::{Service, ServiceMode};
-use shoal_collections::IndirectSort;
 
 use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
@@ -29,7 +28,7 @@ pub(crate) async fn list_services(flags: &ListFlags, filters: &Filters, client: 
 }
 
 fn listing(mut services: Vec<Service>) -> Listing {
-    services.indirect_sort_by(|left, right| natural(&left.spec.name, &right.spec.name));
+    services.sort_by(|left, right| natural(&left.spec.name, &right.spec.name));
     Listing {
         table: vec![
             ("ID", "ID"),

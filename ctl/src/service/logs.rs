@@ -2,9 +2,10 @@
 //!
 //! The daemon sends one line per frame, preceded by the node, service and task IDs as details.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use shoal_api::types::{Node, Service, Task};
-use shoal_collections::SortedMap;
 use time::OffsetDateTime;
 
 use super::tasks::slot_or_node;
@@ -68,7 +69,7 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     let response = call.response().await.map_err(|error| error.or_no_such("task or service", &args.target))?;
     args.log.check(&response)?;
     let mut body = response.into_body();
-    let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: SortedMap::new() };
+    let mut prefixer = LinePrefixer { client, args: &args, details: show_details, tasks: BTreeMap::new() };
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         if tty {
@@ -106,13 +107,13 @@ struct LinePrefixer<'a> {
     /// Whether the user asked for details.
     details: bool,
     /// The cached line prefix of each task.
-    tasks: SortedMap<String, String>,
+    tasks: BTreeMap<String, String>,
 }
 
 impl LinePrefixer<'_> {
     async fn with_prefix(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
         let parts = split(line, self.args.log.timestamps);
-        let details: SortedMap<&str, &str> =
+        let details: BTreeMap<&str, &str> =
             parts.details.split(',').filter_map(|detail| detail.split_once('=')).collect();
         let id = |kind: &str| details.get(format!("com.docker.swarm.{kind}.id").as_str()).copied().unwrap_or_default();
         let (task, service, node) = (id("task"), id("service"), id("node"));

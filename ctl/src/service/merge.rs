@@ -1,12 +1,13 @@
 //! Merges the `-add` and `-rm` flags of `service update` into the lists of an existing spec. Lists whose order is
 //! irrelevant are sorted, so that the same set gives the same spec and restarts no tasks.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
 use shoal_api::types::{
     ContainerSpec, DnsConfig, GenericResource, Mount, PlacementPreference, PortConfig, ServiceSpec, SpreadOver,
     TaskSpec, Ulimit,
 };
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_syntax::host_access::Device;
 use shoal_values::host_access::merge_devices;
 
@@ -192,7 +193,7 @@ impl MergeFlags {
             return Ok(());
         }
         let resources = task.resources.get_or_insert_default().reservations.get_or_insert_default();
-        let mut by_kind: SortedMap<String, GenericResource> = SortedMap::new();
+        let mut by_kind: BTreeMap<String, GenericResource> = BTreeMap::new();
         let mut named = Vec::new();
         for resource in std::mem::take(&mut resources.generic_resources) {
             match resource.discrete_resource_spec.as_ref().map(|discrete| discrete.kind.clone()) {
@@ -226,7 +227,7 @@ impl MergeFlags {
     }
 
     fn mounts(&self, current: Vec<Mount>) -> Result<Vec<Mount>, FlagError> {
-        let mut by_target = SortedMap::new();
+        let mut by_target = BTreeMap::new();
         for MountFlag(mount) in &self.mount_add {
             if by_target.insert(mount.target.clone(), mount.clone()).is_some() {
                 return Err(FlagError::MountTarget(mount.target.clone()));
@@ -237,12 +238,12 @@ impl MergeFlags {
         }
         by_target.retain(|target, _| !self.mount_rm.contains(target));
         let mut mounts: Vec<Mount> = by_target.into_values().collect();
-        mounts.indirect_sort_by(|left, right| (&left.source, &left.target).cmp(&(&right.source, &right.target)));
+        mounts.sort_by(|left, right| (&left.source, &left.target).cmp(&(&right.source, &right.target)));
         Ok(mounts)
     }
 
     fn ulimits(&self, current: Vec<Ulimit>) -> Vec<Ulimit> {
-        let mut by_name: SortedMap<String, Ulimit> =
+        let mut by_name: BTreeMap<String, Ulimit> =
             current.into_iter().map(|limit| (limit.name.clone(), limit)).collect();
         by_name.retain(|name, _| !self.ulimit_rm.contains(name));
         by_name.extend(self.ulimit_add.iter().map(|flag| (flag.name.clone(), ulimit(flag))));
@@ -283,10 +284,10 @@ impl MergeFlags {
         let flat = |flags: &[PublishedPorts]| flags.iter().flat_map(|ports| ports.0.clone()).collect::<Vec<_>>();
         // A range can have tens of thousands of ports, so these are sets.
         let target = |port: &PortConfig| (port.protocol as u8, port.target_port, port.publish_mode as u8);
-        let removed: SortedSet<_> = flat(&self.publish_rm).iter().map(target).collect();
+        let removed: BTreeSet<_> = flat(&self.publish_rm).iter().map(target).collect();
         current.retain(|port| !removed.contains(&target(port)));
         let whole = |port: &PortConfig| (target(port), port.published_port, port.host_ip.clone(), port.name.clone());
-        let mut known: SortedSet<_> = current.iter().map(whole).collect();
+        let mut known: BTreeSet<_> = current.iter().map(whole).collect();
         current.extend(flat(&self.publish_add).into_iter().filter(|port| known.insert(whole(port))));
         current.sort_by_cached_key(|port| {
             format!("{}:{}/{:?}/{:?}", port.published_port, port.target_port, port.protocol, port.publish_mode)
@@ -302,6 +303,6 @@ fn merge_sorted(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     }
     list.extend(add.iter().cloned());
     list.retain(|entry| !remove.contains(entry));
-    list.indirect_sort();
+    list.sort();
     list.dedup();
 }

@@ -1,9 +1,9 @@
 //! Formats a service for `inspect --pretty`.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use shoal_api::types::{MountType, PublishMode, Service, Ulimit, UpdateConfig, UpdateStatus};
-use shoal_collections::SortedMap;
 use shoal_syntax::host_access::HostAccess;
 
 use super::list::mode;
@@ -12,7 +12,7 @@ use crate::output::human;
 use crate::output::port::{Range, collapse_if_long, protocol};
 
 /// Formats a service in Docker's layout. `networks` maps network IDs to names.
-pub(super) fn pretty(service: &Service, networks: &SortedMap<String, String>) -> String {
+pub(super) fn pretty(service: &Service, networks: &BTreeMap<String, String>) -> String {
     let mut text = String::new();
     // Writing into a string cannot fail.
     let _infallible = write_service(&mut text, service).and_then(|()| write_endpoint(&mut text, service, networks));
@@ -59,7 +59,7 @@ fn write_service(out: &mut String, service: &Service) -> fmt::Result {
     write_resources(out, service)
 }
 
-fn write_endpoint(out: &mut String, service: &Service, networks: &SortedMap<String, String>) -> fmt::Result {
+fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<String, String>) -> fmt::Result {
     let spec = &service.spec;
     let targets = spec.task_template.networks.iter().map(|network| &network.target);
     let names: Vec<&str> = targets.map(|target| networks.get(target).unwrap_or(target).as_str()).collect();
@@ -210,7 +210,7 @@ fn write_limits(out: &mut String, service: &Service) -> fmt::Result {
     write_pairs(out, "Ulimits:", &container.ulimits.into_iter().map(ulimit).collect())
 }
 
-fn write_pairs(out: &mut String, title: &str, pairs: &SortedMap<String, String>) -> fmt::Result {
+fn write_pairs(out: &mut String, title: &str, pairs: &BTreeMap<String, String>) -> fmt::Result {
     if !pairs.is_empty() {
         writeln!(out, "{title}")?;
     }

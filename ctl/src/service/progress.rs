@@ -1,10 +1,10 @@
 //! Evaluates a service's convergence from API responses, producing progress lines and a verdict. This module is pure;
 //! `watch` does the polling and the output.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateState};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::human::counted;
 use shoal_syntax::label;
 use shoal_syntax::reason::UpdateReason;
@@ -21,7 +21,7 @@ pub(crate) struct ServicePoll {
     /// The tasks of its current spec.
     pub(crate) tasks: Vec<Task>,
     /// The nodes that are not down.
-    pub(crate) nodes: SortedSet<String>,
+    pub(crate) nodes: BTreeSet<String>,
 }
 
 /// The user's goal, which determines what counts as failure.
@@ -71,9 +71,9 @@ pub(crate) struct Progress {
     converged_since: Option<Duration>,
     regressed: bool,
     /// Tasks that had already ended at the first poll, whose failures are ignored.
-    already_ended: Option<SortedSet<String>>,
+    already_ended: Option<BTreeSet<String>>,
     /// For each position, the tasks that have failed since one last ran there.
-    failures: SortedMap<TaskPosition, SortedSet<String>>,
+    failures: BTreeMap<TaskPosition, BTreeSet<String>>,
 }
 
 /// A task's position in its service: its slot, or its node in a global service.
@@ -86,7 +86,7 @@ enum TaskPosition {
 /// The task counts of one poll.
 struct TaskCounts<'a> {
     /// The most relevant task at each position.
-    positions: SortedMap<TaskPosition, &'a Task>,
+    positions: BTreeMap<TaskPosition, &'a Task>,
     done: usize,
     /// The desired number of tasks. Unknown while a global service has no tasks yet.
     desired: Option<usize>,
@@ -94,7 +94,7 @@ struct TaskCounts<'a> {
 
 impl Progress {
     pub(crate) fn new(goal: Goal) -> Self {
-        Self { goal, converged_since: None, regressed: false, already_ended: None, failures: SortedMap::new() }
+        Self { goal, converged_since: None, regressed: false, already_ended: None, failures: BTreeMap::new() }
     }
 
     /// Returns whether the service is currently converged, even if the monitor period has not passed yet.
@@ -204,7 +204,7 @@ impl Progress {
                 self.failures.remove(position);
             }
         }
-        let exceeds_limit = |ids: &SortedSet<String>| ids.len() >= FAILURES_MAX;
+        let exceeds_limit = |ids: &BTreeSet<String>| ids.len() >= FAILURES_MAX;
         let Some((position, ids)) = self.failures.iter().find(|(_, ids)| exceeds_limit(ids)) else {
             return Verdict::Wait;
         };
@@ -306,7 +306,7 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     if counts.positions.values().filter(is_live).count() >= desired {
         return None;
     }
-    let mut newest: SortedMap<TaskPosition, &Task> = SortedMap::new();
+    let mut newest: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
     for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
         let known = newest.entry(task_position(service, task)).or_insert(task);
         if task.created_at > known.created_at {
@@ -351,7 +351,7 @@ fn is_job(service: &Service) -> bool {
 fn count_tasks(poll: &ServicePoll) -> TaskCounts<'_> {
     let mode = &poll.service.spec.mode;
     let job = is_job(&poll.service);
-    let mut positions: SortedMap<TaskPosition, &Task> = SortedMap::new();
+    let mut positions: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
     for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
         let entry = positions.entry(task_position(&poll.service, task)).or_insert(task);
         // Lower states win, because the current task matters more than finished ones.

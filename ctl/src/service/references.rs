@@ -1,11 +1,12 @@
 //! Resolves a service spec's references before it is sent: networks, secrets and configs by name, and the image to its
 //! current digest in the registry.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{
     Config, ConfigReference, ContainerSpec, DistributionInspect, FileTarget, NetworkAttachmentConfig, NetworkResource,
     OciPlatform, Placement, Platform, Secret, SecretReference, ServiceSpec,
 };
-use shoal_collections::{IndirectSort, SortedSet};
 
 use super::flags::RegistryFlags;
 use super::spec::container;
@@ -31,7 +32,7 @@ pub(crate) async fn attach_networks(
     for flag in flags {
         networks.push(attachment(flag, network_id(client, &flag.target).await?));
     }
-    networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
+    networks.sort_by(|left, right| left.target.cmp(&right.target));
     Ok(())
 }
 
@@ -80,7 +81,7 @@ pub(crate) async fn attach_files(
 }
 
 fn check_targets(kind: &'static str, flags: &[FileFlag]) -> Result<(), FlagError> {
-    let mut targets = SortedSet::new();
+    let mut targets = BTreeSet::new();
     let second = flags.iter().find(|flag| !targets.insert(&flag.target));
     second.map_or(Ok(()), |flag| Err(FlagError::FileTarget { kind, name: flag.source.clone() }))
 }

@@ -4,10 +4,10 @@
 //! Service names have no dots, so the first dot ends the service. Only [`Selection::fetch`] calls the daemon.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::reason::{ErrorCode, TaskReason};
 
 use super::progress::is_by_node;
@@ -55,7 +55,7 @@ pub(super) struct Selection {
     /// The slot, node or task that the reference names within the service.
     suffix: Option<String>,
     tasks: Vec<Task>,
-    nodes: SortedMap<String, Node>,
+    nodes: BTreeMap<String, Node>,
 }
 
 impl Selection {
@@ -146,7 +146,7 @@ impl Selection {
     /// Returns the distinct slots of `tasks`, in order.
     fn slots<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> Vec<String> {
         let mut slots: Vec<String> = tasks.map(|task| self.slot(task)).collect();
-        slots.indirect_sort_by(|left, right| natural(left, right));
+        slots.sort_by(|left, right| natural(left, right));
         slots.dedup();
         slots
     }
@@ -180,7 +180,7 @@ impl Selection {
 
     fn not_running(&self) -> Error {
         let name = &self.service.spec.name;
-        let mut counts = SortedMap::new();
+        let mut counts = BTreeMap::new();
         for task in self.named() {
             *counts.entry(task.status.state).or_insert(0) += 1;
         }

@@ -1,11 +1,12 @@
 //! Applies the flags shared by create and update to a service spec. A flag that was not given changes nothing. If a
 //! flag needs a part of the spec that is absent, that part is first filled with the swarm's defaults.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{
     ContainerSpec, Driver, FailureAction, HealthConfig, Limit, Resources, RestartPolicy, ServiceSpec, TaskSpec,
     UpdateConfig, UpdateOrder,
 };
-use shoal_collections::SortedMap;
 use shoal_values::host_access::set_privileged_and_shm_size;
 
 use super::flags::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags, UpdateFlags};
@@ -194,7 +195,7 @@ pub(crate) fn set<T: Clone>(field: &mut T, given: &Option<T>) {
 }
 
 /// Adds pairs to a map after removing keys from it.
-pub(crate) fn merge(map: &mut SortedMap<String, String>, add: SortedMap<String, String>, remove: &[String]) {
+pub(crate) fn merge(map: &mut BTreeMap<String, String>, add: BTreeMap<String, String>, remove: &[String]) {
     map.retain(|key, _| !remove.contains(key));
     map.extend(add);
 }

@@ -3,7 +3,6 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use shoal_api::types::{NodeStats, TaskStats};
-use shoal_collections::IndirectSort;
 
 use crate::error::Error;
 use crate::node::{SampleFlags, Samples};
@@ -50,7 +49,7 @@ pub(crate) async fn print_stats(
 fn listing(nodes: &[Samples<'_>], no_trunc: bool) -> Listing {
     let mut tasks: Vec<_> =
         nodes.iter().flat_map(|node| node.now.tasks.iter().map(move |task| (task, *node))).collect();
-    tasks.indirect_sort_by(|(left, _), (right, _)| natural(&left.name, &right.name));
+    tasks.sort_by(|(left, _), (right, _)| natural(&left.name, &right.name));
     let silent = nodes.iter().filter(|node| !node.now.error.is_empty()).map(|node| node_row(node.now));
     let rows = tasks.into_iter().map(|(task, node)| task_row(task, node, no_trunc)).chain(silent).collect();
     Listing { table: COLUMNS.to_vec(), extra_columns: EXTRA_COLUMNS.to_vec(), identifier: "ID", rows }

@@ -1,9 +1,10 @@
 //! Lists tasks for `service ps` and `node ps`, grouped by slot or node, with the newest task first and earlier ones
 //! below it.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use shoal_api::types::{Node, Service, ServiceMode, Task};
-use shoal_collections::{IndirectSort, SortedMap};
 use time::OffsetDateTime;
 
 use super::progress::is_by_node;
@@ -93,10 +94,10 @@ pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters
 /// Service and node names by ID. An unknown object is shown by its ID.
 #[derive(Default)]
 struct Names {
-    services: SortedMap<String, String>,
-    nodes: SortedMap<String, String>,
+    services: BTreeMap<String, String>,
+    nodes: BTreeMap<String, String>,
     /// Service modes by service ID.
-    modes: SortedMap<String, ServiceMode>,
+    modes: BTreeMap<String, ServiceMode>,
 }
 
 impl Names {
@@ -147,7 +148,7 @@ struct DisplayOptions {
 
 fn listing(tasks: Vec<Task>, names: &Names, options: &DisplayOptions) -> Listing {
     let mut named: Vec<(String, Task)> = tasks.into_iter().map(|task| (names.task(&task), task)).collect();
-    named.indirect_sort_by(|(left_name, left), (right_name, right)| {
+    named.sort_by(|(left_name, left), (right_name, right)| {
         natural(left_name, right_name).then_with(|| right.created_at.cmp(&left.created_at))
     });
     let mut rows = Vec::new();
@@ -230,7 +231,7 @@ mod tests {
         let names = Names {
             services: [("s".to_owned(), "web".to_owned())].into(),
             nodes: [("n".to_owned(), "host1".to_owned())].into(),
-            modes: SortedMap::new(),
+            modes: BTreeMap::new(),
         };
         let tasks = vec![
             task("tasktasktask10", 10, 50, TaskState::Running, ""),

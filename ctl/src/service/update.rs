@@ -2,7 +2,6 @@
 
 use clap::Args;
 use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
-use shoal_collections::IndirectSort;
 use shoal_syntax::label::AUTOSCALE;
 
 use super::api::{Credentials, UpdateOptions, fetch, send};
@@ -180,7 +179,7 @@ impl ReferenceFlags {
             }
             networks.push(references::attachment(flag, id));
         }
-        networks.indirect_sort_by(|left, right| left.target.cmp(&right.target));
+        networks.sort_by(|left, right| left.target.cmp(&right.target));
         Ok(())
     }
 }

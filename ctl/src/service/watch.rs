@@ -1,7 +1,8 @@
 //! Watches a service until it converges or fails, or the user interrupts.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{Node, NodeState, Task, TaskExplanation, TaskState};
-use shoal_collections::SortedSet;
 use tokio::time::Instant;
 
 use super::api::fetch;
@@ -191,5 +192,5 @@ async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error>
         NodeState::Disconnected => !is_global,
         NodeState::Ready | NodeState::Unknown => true,
     });
-    Ok(ServicePoll { service, tasks, nodes: up.map(|node| node.id).collect::<SortedSet<_>>() })
+    Ok(ServicePoll { service, tasks, nodes: up.map(|node| node.id).collect::<BTreeSet<_>>() })
 }

@@ -1,11 +1,11 @@
 //! Formats a simulation for users: the assumptions, then a table for each phase.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use shoal_api::types::{
     SimulatedLoss, SimulatedPhase, SimulatedService, Simulation, SimulationRequest, TaskExplanation,
 };
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::human::counted;
 
 use crate::dry_run::VOLUME_REMEDY;
@@ -151,9 +151,9 @@ fn unfinished(phase: &SimulatedPhase) -> &'static str {
 }
 
 /// Lists the nodes that run tasks, truncated if there are many.
-fn node_list(hosts: &SortedMap<String, u64>) -> String {
+fn node_list(hosts: &BTreeMap<String, u64>) -> String {
     let mut names: Vec<(&String, &u64)> = hosts.iter().collect();
-    names.indirect_sort_by(|(left, _), (right, _)| natural(left, right));
+    names.sort_by(|(left, _), (right, _)| natural(left, right));
     let left_out = names.len().saturating_sub(LISTED_NODES_MAX);
     let entry = |(name, count): &(&String, &u64)| match count {
         1 => (*name).clone(),

@@ -1,7 +1,8 @@
 //! Presents a stack's tasks as Compose's containers: one for each slot, with the state that Compose would report.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{Node, NodeState, RestartCondition, Service, Task, TaskExplanation, TaskState};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::label::{ONE_OFF_OF, SCHEDULE};
 
 use super::members::stack_filters;
@@ -81,7 +82,7 @@ impl Snapshot {
     pub(super) fn containers<'a>(&self, services: &'a [Service]) -> Vec<Container<'a>> {
         let mut containers = Vec::new();
         for service in services {
-            let mut slots: SortedMap<String, Vec<&Task>> = SortedMap::new();
+            let mut slots: BTreeMap<String, Vec<&Task>> = BTreeMap::new();
             // What remains of a slot that was scaled away is no container.
             let is_removed = |task: &Task| task.desired_state == TaskState::Remove && !is_running(task);
             for task in self.tasks_of(service).filter(|task| !is_removed(task)) {
@@ -92,7 +93,7 @@ impl Snapshot {
             }
             containers.extend(slots.values().filter_map(|tasks| self.container(service, tasks)));
         }
-        containers.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+        containers.sort_by(|left, right| natural(&left.name, &right.name));
         containers
     }
 

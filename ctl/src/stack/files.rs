@@ -1,10 +1,10 @@
 //! Reads stack files, and the files that they name in `include` and `extends`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::{self as compose, Base, Dialect, Expansion, Lookup, STACK_DEPTH_MAX, TagPath, take, texts};
 
 use crate::error::{Error, StackError};
@@ -12,7 +12,7 @@ use crate::input;
 use crate::limits::{SPEC_BYTES_MAX, STACK_REFERENCES_MAX};
 use crate::output::console::note;
 
-pub(super) type Variables = SortedMap<String, String>;
+pub(super) type Variables = BTreeMap<String, String>;
 
 /// Returns the base for the paths of a file in this directory.
 pub(super) fn base(directory: &Path) -> Base<'_> {
@@ -24,7 +24,7 @@ pub(super) fn base(directory: &Path) -> Base<'_> {
 pub(super) struct Reader {
     dialect: Dialect,
     /// The variables that were already reported as unset.
-    unset: SortedSet<String>,
+    unset: BTreeSet<String>,
     pub(super) expansion: Expansion,
     /// The `include` and `extends` references that are being resolved, outermost first.
     open: Vec<String>,

@@ -1,8 +1,9 @@
 //! `shoal stack history` and `shoal stack rollback`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use shoal_api::types::{Revision, RevisionService, RollbackRequest};
-use shoal_collections::SortedSet;
 
 use super::members::StackObjects;
 use super::name::name;
@@ -72,7 +73,7 @@ pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Er
 fn row(revision: &Revision) -> Row {
     let summary = |service: &RevisionService| {
         let name = service.name.strip_prefix(&format!("{}_", revision.stack)).unwrap_or(&service.name);
-        let fields: SortedSet<&str> =
+        let fields: BTreeSet<&str> =
             service.changes.iter().filter_map(|change| change.field.split(['.', '[']).next()).collect();
         let change = match service.action.as_str() {
             "create" => format!("+{name}"),

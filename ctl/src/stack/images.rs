@@ -1,7 +1,7 @@
 //! Builds a stack's images, and pins every image of its release to a digest.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -9,7 +9,6 @@ use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::{Build, IMAGE_LABEL, Pull, Stack, StackService, service_name};
 use shoal_syntax::label::PRE_START;
 
@@ -66,10 +65,10 @@ pub(super) struct Pin {
 }
 
 /// By name and tag.
-type Pins = SortedMap<String, Pin>;
+type Pins = BTreeMap<String, Pin>;
 
 /// The `VOLUME` paths of each service's image, by the service's name. Those that are unknown have no entry.
-pub(super) type ImageVolumes = SortedMap<String, Vec<String>>;
+pub(super) type ImageVolumes = BTreeMap<String, Vec<String>>;
 
 impl Pin {
     fn of(spec: &ServiceSpec) -> Self {
@@ -107,13 +106,13 @@ impl ImageFlags {
         let unchanged = |spec: &ServiceSpec| {
             known.service(&spec.name).filter(|known| known.spec.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL))
         };
-        let built: SortedSet<String> = pins.keys().cloned().collect();
+        let built: BTreeSet<String> = pins.keys().cloned().collect();
         let is_resolved = |spec: &ServiceSpec| {
             self.resolve_image == Resolve::Always || unchanged(spec).is_none() || built.contains(&with_tag(image(spec)))
         };
         let of_services = request.services.iter().filter(|it| is_resolved(&it.spec)).map(|it| image(&it.spec));
         let of_steps = request.services.iter().flat_map(|it| &it.pre_start).map(|step| step.image.as_str());
-        let names: SortedSet<String> =
+        let names: BTreeSet<String> =
             of_services.chain(of_steps).filter(|name| !name.is_empty()).map(with_tag).collect();
         let flags = RegistryFlags {
             no_resolve_image: self.resolve_image == Resolve::Never,
@@ -278,7 +277,7 @@ struct Job {
     build: Build,
     names: Vec<String>,
     /// The images that it may use.
-    inputs: SortedSet<String>,
+    inputs: BTreeSet<String>,
 }
 
 /// Builds the images on the manager. A dry run only names them.
@@ -352,7 +351,7 @@ fn jobs(stack: &Stack) -> Result<Vec<Job>, Error> {
     Ok(jobs)
 }
 
-fn inputs(build: &Build) -> Result<SortedSet<String>, Error> {
+fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
     let mut dockerfile = build.dockerfile_inline.clone().unwrap_or_default();
     let context = Path::new(&build.context);
     if dockerfile.is_empty() && context.is_absolute() {

@@ -1,8 +1,9 @@
 //! `shoal stack ls`, `ps` and `services`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use shoal_api::types::{Service, Task};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_compose::STACK_LABEL;
 
 use super::members::stack_filters;
@@ -35,19 +36,19 @@ pub(crate) struct ServicesArgs {
 }
 
 pub(super) async fn list(flags: &FormatArgs, client: &Client) -> Result<u8, Error> {
-    let filters = Filters::from([("label".to_owned(), SortedMap::from([(STACK_LABEL.to_owned(), true)]))]);
+    let filters = Filters::from([("label".to_owned(), BTreeMap::from([(STACK_LABEL.to_owned(), true)]))]);
     let services: Vec<Service> = client.get("/services", "list the services").filters(&filters).fetch().await?;
     print_formatted(&listing(&services).render(&Style::new(flags.format.as_deref(), false))?)?;
     Ok(EXIT_SUCCESS)
 }
 
 fn listing(services: &[Service]) -> Listing {
-    let mut counts: SortedMap<&str, usize> = SortedMap::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for stack in services.iter().filter_map(|service| service.spec.labels.get(STACK_LABEL)) {
         *counts.entry(stack).or_default() += 1;
     }
     let mut stacks: Vec<(&str, usize)> = counts.into_iter().collect();
-    stacks.indirect_sort_by(|(left, _), (right, _)| natural(left, right));
+    stacks.sort_by(|(left, _), (right, _)| natural(left, right));
     let row = |(stack, count): (&str, usize)| Row::default().with("Name", stack).with("Services", count.to_string());
     Listing {
         table: vec![("Name", "NAME"), ("Services", "SERVICES")],

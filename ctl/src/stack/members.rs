@@ -1,8 +1,9 @@
 //! Finds a stack's objects in the swarm by their label.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use shoal_api::types::{NetworkResource, ReleaseRequest, Secret, Service};
-use shoal_collections::SortedMap;
 use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::ONE_OFF_OF;
 
@@ -76,5 +77,5 @@ pub(super) async fn check_visible(client: &Client, stack: &str) -> Result<(), Er
 
 /// Returns the filters that select a stack's objects.
 pub(super) fn stack_filters(stack: &str) -> Filters {
-    Filters::from([("label".to_owned(), SortedMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])
+    Filters::from([("label".to_owned(), BTreeMap::from([(format!("{STACK_LABEL}={stack}"), true)]))])
 }

@@ -1,7 +1,8 @@
 //! Sends the objects of a release one by one, as `docker stack deploy` does, to a swarm that cannot take it whole.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{ReleaseRequest, ReleaseService, Secret, ServiceCreateResponse, UpperIdResponse};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::DEPENDS_ON;
 
 use super::members::StackObjects;
@@ -63,9 +64,9 @@ pub(super) fn announce(name: &str, known: &StackObjects) -> Result<(), Error> {
 }
 
 /// Creates the missing objects, and sends the existing ones for the managers to compare. Returns all IDs by name.
-async fn apply(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<SortedMap<String, String>, Error> {
+async fn apply(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<BTreeMap<String, String>, Error> {
     let known = find_existing(client, kind, request).await?;
-    let mut identifiers: SortedMap<String, String> =
+    let mut identifiers: BTreeMap<String, String> =
         known.iter().map(|known| (known.spec.name.clone(), known.id.clone())).collect();
     for spec in kind.choose(&request.secrets, &request.configs) {
         if let Some(known) = known.iter().find(|known| known.spec.name == spec.name) {

@@ -2,8 +2,9 @@
 
 mod environment;
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{NetworkResource, ReleaseRequest, ReleaseService, Secret, SecretSpec, ServiceSpec};
-use shoal_collections::SortedMap;
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
 use shoal_plan::keep_mode;
 
@@ -90,7 +91,7 @@ pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) 
 pub(super) async fn find_existing(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<Vec<Secret>, Error> {
     let wanted = kind.choose(&request.secrets, &request.configs);
     let referred = request.services.iter().flat_map(|service| kind.names_in(&service.spec));
-    let names: SortedMap<String, bool> =
+    let names: BTreeMap<String, bool> =
         referred.chain(wanted.iter().map(|spec| spec.name.clone())).map(|name| (name, true)).collect();
     if names.is_empty() {
         return Ok(Vec::new());

@@ -1,7 +1,8 @@
 //! Sends the edits of a project's secrets and configs, and guards those that other files have deployed.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_api::types::{ReleaseOptions, ReleaseRequest, ReleaseService, Revision, SecretSpec, ServiceSpec};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_plan::{EditedSecret, SecretName};
 
 use super::release::revisions_path;
@@ -16,7 +17,7 @@ use crate::transport::Client;
 pub(super) async fn add_edited(
     client: &Client,
     request: &mut ReleaseRequest,
-    edited: SortedSet<EditedSecret>,
+    edited: BTreeSet<EditedSecret>,
 ) -> Result<(), Error> {
     for EditedSecret { name, file } in edited {
         let (kind, name) = match name {
@@ -36,7 +37,7 @@ pub(super) async fn add_edited(
 }
 
 /// Removes secrets and configs from the request, so that its services get the versions that the swarm has.
-pub(super) fn omit(request: &mut ReleaseRequest, names: &SortedSet<SecretName>) {
+pub(super) fn omit(request: &mut ReleaseRequest, names: &BTreeSet<SecretName>) {
     request.secrets.retain(|spec| !names.contains(&SecretName::Secret(spec.name.clone())));
     request.configs.retain(|spec| !names.contains(&SecretName::Config(spec.name.clone())));
 }
@@ -46,7 +47,7 @@ pub(super) async fn check_unchanged(
     client: &Client,
     stack: &str,
     request: &ReleaseRequest,
-    protected: &SortedMap<SecretName, &ServiceSpec>,
+    protected: &BTreeMap<SecretName, &ServiceSpec>,
 ) -> Result<(), Error> {
     let mut preview = ReleaseRequest {
         options: ReleaseOptions { dry_run: true, ..ReleaseOptions::default() },

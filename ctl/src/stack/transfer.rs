@@ -1,10 +1,10 @@
 //! Carries out a plan's transfers: creates directories, sends immutable copies, and sends edits to the stack's copy.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{ReleaseRequest, SecretSpec, StringMap};
-use shoal_collections::SortedSet;
 use shoal_compose::STACK_LABEL;
 use shoal_plan::edits::{Comparison, Outcome, RemoteFiles};
 use shoal_plan::{CopyOnNode, CopyUpdate, Images, ImmutableTree, RECORD_PATH, SentRecord, SwarmFacts, TOP, Transfers};
@@ -137,7 +137,7 @@ impl<'a> Sender<'a> {
         }
         let append = move |archive: &mut Archive<'_>| {
             // An image's archive must have each directory before its entries.
-            let mut parents = SortedSet::new();
+            let mut parents = BTreeSet::new();
             for (tree, top) in &trees {
                 let above: Vec<&Path> = top.ancestors().skip(1).filter(|it| !it.as_os_str().is_empty()).collect();
                 for parent in above.into_iter().rev().filter(|parent| parents.insert(*parent)) {

@@ -13,7 +13,6 @@ use hyper::Method;
 use rustix::fs::Access;
 use sha2::{Digest, Sha256};
 use shoal_api::types::ProjectFiles;
-use shoal_collections::IndirectSort;
 use shoal_plan::Directory;
 use shoal_syntax::hex;
 use shoal_syntax::human::byte_size;
@@ -93,7 +92,7 @@ impl Tree {
                         children.push((entry.path(), entry.metadata().map_err(failed)?));
                     }
                 }
-                children.indirect_sort_by(|left, right| right.0.as_os_str().cmp(left.0.as_os_str()));
+                children.sort_by(|left, right| right.0.as_os_str().cmp(left.0.as_os_str()));
                 pending.append(&mut children);
             } else if metadata.is_file() {
                 rustix::fs::access(&path, Access::READ_OK).map_err(|error| failed(error.into()))?;

@@ -1,9 +1,9 @@
 //! Waits for the tasks of a stack to start or to stop.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_plan::Names;
 use shoal_syntax::human::counted;
 use tokio::time::{Instant, sleep, timeout};
@@ -73,7 +73,7 @@ pub(super) async fn until_stopped(
     screen: Screen,
 ) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Project, screen)?;
-    let mut killed = SortedSet::new();
+    let mut killed = BTreeSet::new();
     let mut announced = false;
     loop {
         let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
@@ -102,7 +102,7 @@ pub(super) async fn until_stopped(
 
 /// Kills each task of the stack that still runs `limit` after it was told to stop. It returns only an error.
 pub(super) async fn kill_slow_tasks(client: &Client, stack: &str, limit: Duration) -> Error {
-    let mut stopping_since: SortedMap<String, Instant> = SortedMap::new();
+    let mut stopping_since: BTreeMap<String, Instant> = BTreeMap::new();
     loop {
         sleep(POLL_INTERVAL).await;
         let snapshot = match Snapshot::fetch(client, stack).await {

@@ -1,8 +1,9 @@
 //! The subcommands of `shoal swarm`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::{Args, Subcommand};
 use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
@@ -107,7 +108,7 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
 }
 
 /// Returns the networks of each running container that is no task. A failure must not keep the node from leaving.
-async fn standalone_networks(client: &Client) -> SortedMap<String, SortedSet<String>> {
+async fn standalone_networks(client: &Client) -> BTreeMap<String, BTreeSet<String>> {
     let containers: Vec<serde_json::Value> =
         client.get("/containers/json", "list containers").fetch().await.unwrap_or_default();
     let standalone = containers.iter().filter(|container| container["Labels"]["com.docker.swarm.task.id"].is_null());

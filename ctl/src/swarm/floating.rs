@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use clap::Args;
 use shoal_api::types::{FloatingCommand, FloatingStatus, SwarmSpec};
-use shoal_collections::IndirectSort;
 use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND};
 
 use crate::error::Error;
@@ -81,7 +80,7 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
     let listing = Listing { table, extra_columns: Vec::new(), identifier: "Address", rows };
     print_formatted(&listing.render(&Style::new(None, false))?)?;
     let mut serving: Vec<String> = status.serving.iter().map(|node| format!("{} ({})", node.name, node.addr)).collect();
-    serving.indirect_sort();
+    serving.sort();
     let serving = if serving.is_empty() { "no node".to_owned() } else { serving.join(", ") };
     let describe = |runs: Option<FloatingCommand>, lead_in: &str| match runs {
         None => "none".to_owned(),

@@ -4,7 +4,6 @@ use std::fmt::{self, Write};
 
 use serde_json::Value;
 use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
-use shoal_collections::IndirectSort;
 
 use super::format::FormatArgs;
 use crate::error::{EXIT_SUCCESS, Error};
@@ -93,7 +92,7 @@ fn write_swarm(out: &mut String, swarm: &SwarmInfo) -> fmt::Result {
     }
     writeln!(out, "  Node Address: {}", swarm.node_addr)?;
     let mut managers: Vec<&str> = swarm.remote_managers.iter().flatten().map(|peer| peer.addr.as_str()).collect();
-    managers.indirect_sort();
+    managers.sort();
     if !managers.is_empty() {
         writeln!(out, "  Manager Addresses:")?;
     }

@@ -1,5 +1,6 @@
 //! Builds one API request and reads its response as JSON, as nothing, as a byte stream, or as a hijacked connection.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
@@ -13,7 +14,6 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_api::types::{ErrorResponse, decode};
-use shoal_collections::SortedMap;
 use shoal_syntax::reason::ErrorCode;
 
 use super::client::{Client, Connection};
@@ -24,7 +24,7 @@ use crate::limits::RESPONSE_BYTES_MAX;
 pub(crate) type RequestBody = BoxBody<Bytes, std::io::Error>;
 
 /// The `filters` parameter of a list request: the accepted values for each key.
-pub(crate) type Filters = SortedMap<String, SortedMap<String, bool>>;
+pub(crate) type Filters = BTreeMap<String, BTreeMap<String, bool>>;
 
 /// A request that is being built.
 #[derive(Debug)]

@@ -3,6 +3,7 @@
 //! `shoal` writes only the credentials in `config.json`, a context's list of managers, and the context of a new swarm. A
 //! file that exists but cannot be read or parsed is an error, because ignoring it could send a command to the wrong daemon.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
@@ -12,7 +13,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
-use shoal_collections::SortedMap;
 use shoal_fs::{AtomicFile, Durability};
 
 use super::host::Host;
@@ -106,7 +106,7 @@ impl ConfigDir {
         #[derive(Deserialize)]
         struct Metadata {
             #[serde(rename = "Endpoints")]
-            endpoints: SortedMap<String, Value>,
+            endpoints: BTreeMap<String, Value>,
             #[serde(rename = "Metadata", default)]
             fields: Value,
         }

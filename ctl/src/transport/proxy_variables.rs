@@ -1,8 +1,9 @@
 //! The `proxies` of `config.json`, which become environment variables of containers and arguments of builds.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde_json::Value;
-use shoal_collections::SortedMap;
 
 use super::endpoint::Endpoint;
 use crate::error::Error;
@@ -11,7 +12,7 @@ use crate::flags::pair::variable_name;
 #[derive(Default, Deserialize)]
 struct Settings {
     /// By the daemon's address, or `default`.
-    proxies: Option<SortedMap<String, Value>>,
+    proxies: Option<BTreeMap<String, Value>>,
 }
 
 impl Endpoint {

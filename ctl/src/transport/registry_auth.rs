@@ -3,6 +3,7 @@
 //! `config.json` selects the source: the registry's helper in `credHelpers`, or else the helper in `credsStore`, or else
 //! the entry in `auths`. A helper is a program named `docker-credential-NAME` on the `PATH`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
@@ -10,7 +11,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use shoal_api::types::{AuthConfig, decode};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::reference::Parts;
 
 use super::client::Client;
@@ -30,11 +30,10 @@ pub(crate) fn for_registry(client: &Client, registry: &str) -> Result<AuthConfig
 }
 
 /// Returns the credentials of every registry that `config.json` names. A build can pull from any of them.
-pub(crate) fn all(client: &Client) -> Result<SortedMap<String, AuthConfig>, Error> {
+pub(crate) fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
     let config = client.endpoint().config.settings::<Config>()?;
-    let keys =
-        config.auths.iter().flat_map(SortedMap::keys).chain(config.cred_helpers.iter().flat_map(SortedMap::keys));
-    let registries: SortedSet<&str> = keys.map(|key| key_for_server(key)).collect();
+    let keys = config.auths.iter().flat_map(BTreeMap::keys).chain(config.cred_helpers.iter().flat_map(BTreeMap::keys));
+    let registries: BTreeSet<&str> = keys.map(|key| key_for_server(key)).collect();
     Ok(registries.into_iter().map(|registry| (registry.to_owned(), find(&config, registry))).collect())
 }
 
@@ -69,9 +68,9 @@ fn key_of(host: &str) -> &str {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Config {
-    pub(super) auths: Option<SortedMap<String, AuthConfig>>,
+    pub(super) auths: Option<BTreeMap<String, AuthConfig>>,
     creds_store: Option<String>,
-    pub(super) cred_helpers: Option<SortedMap<String, String>>,
+    pub(super) cred_helpers: Option<BTreeMap<String, String>>,
 }
 
 impl Config {
@@ -79,7 +78,7 @@ impl Config {
     pub(super) fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
         let store = self.creds_store.as_deref().unwrap_or_default();
         let has_helpers = self.cred_helpers.as_ref().is_some_and(|helpers| !helpers.is_empty());
-        if store.is_empty() && !has_helpers && self.auths.as_ref().is_none_or(SortedMap::is_empty) {
+        if store.is_empty() && !has_helpers && self.auths.as_ref().is_none_or(BTreeMap::is_empty) {
             let default = if is_installed("pass") { "pass" } else { "secretservice" };
             return is_installed(&format!("{HELPER_PREFIX}{default}")).then_some(default);
         }

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 use shoal_api::types::{EventMessage, StringMap};
-use shoal_collections::IndirectSort;
 
 use crate::limits::UI_EVENTS_MAX;
 
@@ -60,7 +59,7 @@ impl History {
     pub(super) fn between(&self, after: u64, last: u64) -> Vec<&Event> {
         let all = self.frequent.iter().chain(&self.rare);
         let mut events: Vec<&Event> = all.filter(|event| after < event.sequence && event.sequence <= last).collect();
-        events.indirect_sort_by_key(|event| event.sequence);
+        events.sort_by_key(|event| event.sequence);
         events
     }
 }

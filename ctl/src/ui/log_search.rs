@@ -11,7 +11,6 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use shoal_collections::IndirectSort;
 
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
@@ -113,10 +112,10 @@ impl Found {
     fn merge(&mut self, other: Self) {
         self.is_truncated |= other.is_truncated;
         self.lines.extend(other.lines);
-        self.lines.make_contiguous().indirect_sort_by_key(|line| line.time);
+        self.lines.make_contiguous().sort_by_key(|line| line.time);
         self.trim();
         self.errors.extend(other.errors);
-        self.errors.indirect_sort();
+        self.errors.sort();
         self.errors.dedup();
     }
 

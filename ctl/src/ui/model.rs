@@ -4,11 +4,11 @@
 //! objects differ afterwards, so that a delta holds nothing else.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::Serialize;
 use shoal_api::types::{EventMessage, NodeRole, TaskState, User};
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 
 use super::history::{Event, History};
 use super::stale::{Selection, Stale, TaskSelection};
@@ -36,9 +36,9 @@ pub(super) struct Model {
 
 #[derive(Debug)]
 struct Table<T> {
-    objects: SortedMap<String, T>,
+    objects: BTreeMap<String, T>,
     /// The objects that were added, changed or removed since the last delta.
-    changed: SortedSet<String>,
+    changed: BTreeSet<String>,
 }
 
 #[derive(Serialize)]
@@ -119,7 +119,7 @@ impl Model {
         }
         let mut waiting: Vec<&Task> =
             self.tasks.objects.values().filter(|task| task.state < TaskState::Running).collect();
-        waiting.indirect_sort_by_key(|task| Reverse(task.since));
+        waiting.sort_by_key(|task| Reverse(task.since));
         waiting.into_iter().take(UI_POLLED_TASKS_MAX).for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
     }
 
@@ -195,14 +195,14 @@ impl Model {
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { objects: SortedMap::new(), changed: SortedSet::new() }
+        Self { objects: BTreeMap::new(), changed: BTreeSet::new() }
     }
 }
 
 impl<T: PartialEq> Table<T> {
     /// Stores the listed objects, and removes the selected ones that are not listed.
     fn replace(&mut self, is_selected: impl Fn(&T) -> bool, listed: impl Iterator<Item = (String, T)>) {
-        let listed: SortedMap<String, T> = listed.collect();
+        let listed: BTreeMap<String, T> = listed.collect();
         self.objects.retain(|id, object| {
             let is_removed = is_selected(object) && !listed.contains_key(id);
             if is_removed {

@@ -1,6 +1,6 @@
 //! The set of objects that the dashboard's model has to refetch. Its size is bounded: too many IDs become "all".
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 use crate::limits::UI_REFETCH_IDS_MAX;
 use crate::transport::Filters;
@@ -8,13 +8,13 @@ use crate::transport::Filters;
 /// Some or all objects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
-    Ids(SortedSet<String>),
+    Ids(BTreeSet<String>),
     All,
 }
 
 impl Default for Selection {
     fn default() -> Self {
-        Self::Ids(SortedSet::new())
+        Self::Ids(BTreeSet::new())
     }
 }
 

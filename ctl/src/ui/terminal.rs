@@ -3,6 +3,7 @@
 //! As in Docker, an exec with a TTY outlives its connection. A second exec without one, the watchdog, therefore sends the
 //! shell SIGHUP when its own input ends. That also works if this process is killed or the user's role is revoked.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Weak};
 
@@ -21,7 +22,6 @@ use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::json;
 use shoal_api::types::{ExecCreateRequest, ExecStartRequest, IdResponse, Task, TaskState};
-use shoal_collections::SortedMap;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -39,7 +39,7 @@ type Stdin = Mutex<WriteHalf<Connection>>;
 pub(super) struct Terminals {
     slots: Arc<Semaphore>,
     /// By exec ID.
-    inputs: Mutex<SortedMap<String, Weak<Stdin>>>,
+    inputs: Mutex<BTreeMap<String, Weak<Stdin>>>,
 }
 
 impl Terminals {

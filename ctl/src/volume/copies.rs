@@ -1,7 +1,6 @@
 //! `shoal volume ls --swarm`: one row for each copy of a volume, whether its node lists it or the managers record it.
 
 use shoal_api::types::{NodeVolume, NodeVolumes, SwarmVolumes, VolumeRecord};
-use shoal_collections::IndirectSort;
 
 use crate::error::Error;
 use crate::flags::ListFlags;
@@ -30,7 +29,7 @@ pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<()
         }
         copies.extend(node.volumes.iter().map(|volume| (volume, node)));
     }
-    copies.indirect_sort_by(|left, right| {
+    copies.sort_by(|left, right| {
         natural(&left.0.name, &right.0.name).then_with(|| natural(&left.1.hostname, &right.1.hostname))
     });
     let listing = Listing {

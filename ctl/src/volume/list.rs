@@ -2,7 +2,6 @@
 
 use clap::Args;
 use shoal_api::types::{ClusterVolume, Volume, VolumeListResponse};
-use shoal_collections::IndirectSort;
 
 use super::copies::list_copies;
 use crate::error::Error;
@@ -32,7 +31,7 @@ pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {
     let VolumeListResponse { mut volumes, warnings } = call.fetch().await?;
     warnings.iter().flatten().for_each(|warning| note(warning));
     volumes.retain(|volume| !args.cluster || volume.cluster_volume.is_some());
-    volumes.indirect_sort_by(|left, right| natural(&left.name, &right.name));
+    volumes.sort_by(|left, right| natural(&left.name, &right.name));
     let (name, driver) = (("Name", "VOLUME NAME"), ("Driver", "DRIVER"));
     let cluster_columns =
         vec![name, ("Group", "GROUP"), driver, ("Availability", "AVAILABILITY"), ("Status", "STATUS")];

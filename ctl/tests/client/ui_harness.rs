@@ -1,5 +1,6 @@
 //! Runs `shoal ui` against a fake swarm, and sends it a browser's requests.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
@@ -9,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use shoal_collections::SortedMap;
 
 use crate::fake::{FakeDaemon, FakeResponse, Request, SHOAL, error_response, ok};
 
@@ -101,12 +101,12 @@ pub(crate) struct Dashboard {
     swarm: Arc<Mutex<Swarm>>,
     stdout: BufReader<ChildStdout>,
     /// The headers that every request has, unless it overrides them.
-    headers: SortedMap<String, String>,
+    headers: BTreeMap<String, String>,
 }
 
 pub(crate) struct Reply {
     pub(crate) status: u16,
-    pub(crate) headers: SortedMap<String, String>,
+    pub(crate) headers: BTreeMap<String, String>,
     body: BufReader<TcpStream>,
 }
 

@@ -1,9 +1,9 @@
 //! `--cap-add` and `--cap-drop`: normalizes Linux capability names to the form that the API compares.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 /// A set of normalized capability names.
-pub type Capabilities = SortedSet<String>;
+pub type Capabilities = BTreeSet<String>;
 
 /// Converts names to upper case with a `CAP_` prefix. `ALL` and `RESET` get no prefix.
 pub fn normalize(names: &[String]) -> Capabilities {

@@ -2,7 +2,6 @@
 //! the keys of stack files become container labels.
 
 use shoal_api::types::StringMap;
-use shoal_collections::IndirectSort;
 use shoal_syntax::host_access::{self, Device, HostAccessError};
 use shoal_syntax::label::{DEVICES, PRIVILEGED, SHM_SIZE};
 
@@ -36,7 +35,7 @@ pub fn merge_devices(labels: &mut StringMap, add: &[Device], remove: &[String]) 
         devices.push(device.clone());
     }
     // Sort, so that the same set gives the same label and replaces no task.
-    devices.indirect_sort_by(|left, right| left.key().cmp(right.key()));
+    devices.sort_by(|left, right| left.key().cmp(right.key()));
     let list: Vec<String> = devices.iter().map(ToString::to_string).collect();
     set_label(labels, DEVICES, (!list.is_empty()).then(|| list.join(",")));
     Ok(())

@@ -1,10 +1,9 @@
 //! Measures the disks that hold a data root, and defines when one counts as full.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-use shoal_collections::SortedSet;
 
 use crate::mount_table::{self, MountEntry};
 
@@ -74,7 +73,7 @@ impl Disk {
 /// a volume.
 pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
     let mut disks = vec![Disk::measure(directory)?];
-    let mut devices = SortedSet::from([directory.metadata()?.dev()]);
+    let mut devices = BTreeSet::from([directory.metadata()?.dev()]);
     for point in local_disks(mount_table::read()?, &directory.canonicalize()?) {
         // It may have been unmounted since.
         if point.metadata().is_ok_and(|found| devices.insert(found.dev())) {
@@ -84,7 +83,7 @@ pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
     Ok(disks)
 }
 
-fn local_disks(mounts: Vec<MountEntry>, directory: &Path) -> SortedSet<PathBuf> {
+fn local_disks(mounts: Vec<MountEntry>, directory: &Path) -> BTreeSet<PathBuf> {
     let is_wanted = |mount: &MountEntry| {
         mount.point.starts_with(directory)
             && LOCAL_FILE_SYSTEMS.contains(&mount.file_system.as_str())
@@ -119,6 +118,6 @@ mod tests {
              3 0 8:3 / /data/volumes/old/_data ro - ext4 /dev/sdc ro\n\
              4 0 0:4 / /data/volumes/share/_data rw - nfs4 files:/ rw\n",
         );
-        assert_eq!(local_disks(mounts, Path::new("/data")), SortedSet::from(["/data/volumes/db/_data".into()]));
+        assert_eq!(local_disks(mounts, Path::new("/data")), BTreeSet::from(["/data/volumes/db/_data".into()]));
     }
 }

@@ -1,7 +1,7 @@
 //! Tracks the addresses of the other managers. The Raft log is the source, unless a peer has since connected from a
 //! different address.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Member;
 
@@ -13,7 +13,7 @@ pub struct AddressBook {
     /// The members as recorded in the Raft log.
     members: Vec<Member>,
     /// Peers that have connected but are not in the log yet, or are logged with a different address.
-    learned: SortedMap<u64, LearnedAddress>,
+    learned: BTreeMap<u64, LearnedAddress>,
 }
 
 #[derive(Debug)]
@@ -28,11 +28,11 @@ impl AddressBook {
     /// Creates an address book with no peers.
     #[must_use]
     pub fn new(own: Member) -> Self {
-        Self { own, members: Vec::new(), learned: SortedMap::new() }
+        Self { own, members: Vec::new(), learned: BTreeMap::new() }
     }
 
     /// Replaces the logged members and drops learned addresses that the log supersedes.
-    pub fn set_members(&mut self, members: &[Member], reachable: &SortedSet<u64>) {
+    pub fn set_members(&mut self, members: &[Member], reachable: &BTreeSet<u64>) {
         self.members = members.to_vec();
         self.learned.retain(|id, learned| {
             let logged = address_of(members, *id);
@@ -70,7 +70,7 @@ impl AddressBook {
 
     /// Returns the other members with their best known addresses, by Raft ID.
     #[must_use]
-    pub fn others(&self) -> SortedMap<u64, &Member> {
+    pub fn others(&self) -> BTreeMap<u64, &Member> {
         let logged = self.members.iter().filter(|member| member.raft_id != self.own.raft_id);
         let learned = self.learned.values().map(|learned| &learned.member);
         logged.chain(learned).map(|member| (member.raft_id, member)).collect()
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn logged_address_wins_unless_member_is_reachable_at_learned_one() {
-        for (reachable, expected) in [(SortedSet::from([2]), "third"), (SortedSet::new(), "second")] {
+        for (reachable, expected) in [(BTreeSet::from([2]), "third"), (BTreeSet::new(), "second")] {
             let mut book = AddressBook::new(member(1, "here"));
             book.set_members(&[member(2, "first")], &reachable);
             book.learn(member(2, "third"));

@@ -10,7 +10,8 @@
 mod bootstrap;
 mod route;
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{RaftConfig, Timestamp};
 
 use crate::leader::{LeaderInit, LeaderState};
@@ -35,7 +36,7 @@ pub struct ControlPlane {
     /// Why the plane has halted. Once this is set, the Raft node is ahead of the store and must not be driven again.
     halted: Option<String>,
     /// When a message from each other member was last received.
-    last_contact: SortedMap<u64, Timestamp>,
+    last_contact: BTreeMap<u64, Timestamp>,
     reported_leadership: Option<Leadership>,
     reported_members: Vec<Member>,
     /// The log index at which `reported_members` was last checked.
@@ -62,7 +63,7 @@ impl ControlPlane {
             tables,
             leader: None,
             halted: None,
-            last_contact: SortedMap::new(),
+            last_contact: BTreeMap::new(),
             reported_leadership: None,
             reported_members: Vec::new(),
             members_checked_at: None,

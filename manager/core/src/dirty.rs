@@ -1,10 +1,10 @@
 //! Tracks what needs reconciling. It is derived from store changes, so that the cost of a round is proportional to what
 //! changed.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
 
 use crate::limits::SWEEP_WORK;
@@ -18,19 +18,19 @@ use crate::volumes::groups::Group;
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     /// Services to orchestrate.
-    pub(crate) services: SortedSet<ServiceId>,
+    pub(crate) services: BTreeSet<ServiceId>,
     /// The service taken last, so that the next round resumes after it.
     taken: Option<ServiceId>,
     /// Slots whose task history may need trimming.
-    pub(crate) slots: SortedSet<SlotKey>,
+    pub(crate) slots: BTreeSet<SlotKey>,
     /// Nodes whose tasks may no longer fit.
-    pub(crate) nodes: SortedSet<NodeId>,
+    pub(crate) nodes: BTreeSet<NodeId>,
     /// Cluster volumes whose users or publications may need updating.
-    pub(crate) volumes: SortedSet<VolumeId>,
+    pub(crate) volumes: BTreeSet<VolumeId>,
     /// Nodes whose volume records may differ from their reports.
-    pub(crate) volume_nodes: SortedSet<NodeId>,
+    pub(crate) volume_nodes: BTreeSet<NodeId>,
     /// The names of services whose home may be wrong or obsolete, or whose tasks may be on another node.
-    pub(crate) homes: SortedSet<String>,
+    pub(crate) homes: BTreeSet<String>,
     /// Check whether the swarm should begin to store volume records.
     pub(crate) volume_upgrade: bool,
     /// Run the allocator.

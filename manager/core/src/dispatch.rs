@@ -13,9 +13,9 @@ mod secret_driver;
 mod secrets;
 mod session;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, RouteSpec, SecretOrConfigId, Service, ServiceId,
@@ -40,16 +40,16 @@ use session::{FlushContext, Session, StaleAssignments};
 /// All worker sessions of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Dispatcher {
-    sessions: SortedMap<NodeId, Session>,
+    sessions: BTreeMap<NodeId, Session>,
     discovery: Discovery,
     routes: Routes,
     /// The workers that have pending changes or have not been sent anything yet. Others are skipped when flushing.
-    pending_nodes: SortedSet<NodeId>,
+    pending_nodes: BTreeSet<NodeId>,
     /// The pending changes include more than new tasks, so they should be sent without batching delay.
     is_urgent: bool,
     drains: Drains,
     /// The nodes that their peers cannot reach.
-    suspects: SortedSet<NodeId>,
+    suspects: BTreeSet<NodeId>,
     driver_requests: DriverRequests,
     /// The number of data-path verifications requested so far.
     verifications: u64,
@@ -104,7 +104,7 @@ impl Dispatcher {
 
     /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still has
     /// requests open.
-    pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: SortedSet<TaskId>) {
+    pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: BTreeSet<TaskId>) {
         for (task, host) in self.drains.set_open_requests(node, open_requests) {
             self.is_urgent = true;
             self.mark_stale(host, |stale| stale.tasks.insert(task));
@@ -151,7 +151,7 @@ impl Dispatcher {
 
     /// Sets the nodes that get no new connections because their peers cannot reach them.
     /// Returns whether they have changed.
-    pub(crate) fn set_suspects(&mut self, suspects: SortedSet<NodeId>, tables: &Tables) -> bool {
+    pub(crate) fn set_suspects(&mut self, suspects: BTreeSet<NodeId>, tables: &Tables) -> bool {
         let changed: Vec<NodeId> = self.suspects.symmetric_difference(&suspects).copied().collect();
         self.suspects = suspects;
         self.is_urgent |= !changed.is_empty();
@@ -217,7 +217,7 @@ impl Dispatcher {
 
     fn on_protection_change(&mut self, object: &Difference<Protection>, tables: &Tables) {
         let versions = || object.before.iter().chain(&object.after);
-        let mut with_stale_tasks = SortedSet::new();
+        let mut with_stale_tasks = BTreeSet::new();
         for job in versions().flat_map(|object| &object.jobs) {
             job.nodes().for_each(|node| self.mark_stale(node, |stale| stale.data_jobs = true));
             if job.work.renames_trees() {
@@ -295,7 +295,7 @@ impl Dispatcher {
         let snapshot = |node: &Node| (node.attachments.clone(), node.status.state == NodeState::Down);
         let [was, is] = [&difference.before, &difference.after].map(|node| node.as_deref().map(snapshot));
         let versions = [&was, &is].map(|snapshot| snapshot.as_ref().map(|(attachments, _)| attachments.values()));
-        let networks: SortedSet<NetworkId> =
+        let networks: BTreeSet<NetworkId> =
             versions.into_iter().flatten().flatten().map(|attachment| attachment.spec.network).collect();
         if was == is || networks.is_empty() {
             return;
@@ -307,7 +307,7 @@ impl Dispatcher {
     fn on_service_change(&mut self, service: &Difference<Service>, tables: &Tables) {
         let Some(id) = service.id(|service| service.id) else { return };
         let versions = [service.before.as_deref(), service.after.as_deref()];
-        let networks: SortedSet<NetworkId> =
+        let networks: BTreeSet<NetworkId> =
             versions.into_iter().flatten().flat_map(|service| assignments::networks_of(tables, service)).collect();
         let [before, after] = versions.map(|service| {
             let routed = service.filter(|service| service.spec.labels.contains_key(ROUTE));
@@ -348,7 +348,7 @@ impl Dispatcher {
         let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
         let [was, is] = versions.map(|task| task.map(addresses).unwrap_or_default());
         if was != is {
-            let peers: SortedSet<(NetworkId, NodeId)> =
+            let peers: BTreeSet<(NetworkId, NodeId)> =
                 was.iter().chain(&is).map(|(network, node, _)| (*network, *node)).collect();
             for (_, node) in &peers {
                 // The node may now need one network more or fewer.
@@ -367,7 +367,7 @@ impl Dispatcher {
         };
         let [was_backend, is_backend] = versions.map(|task| task.and_then(backend_ports));
         if was_backend != is_backend {
-            let networks: SortedSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
+            let networks: BTreeSet<NetworkId> = was.iter().chain(&is).map(|(network, ..)| *network).collect();
             self.is_urgent = true;
             self.discovery.stale.services.insert(service);
             self.discovery.stale.names.extend(networks.iter().map(|network| (*network, service)));

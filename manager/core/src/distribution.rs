@@ -13,9 +13,9 @@ mod records;
 mod sources;
 mod spares;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, HeldImage, ImageDigest, ImageGrant, ImageReport, ImageRequest,
@@ -35,30 +35,30 @@ use sources::SourceContext;
 #[derive(Debug, Default)]
 pub(crate) struct Distribution {
     nodes: Nodes,
-    images: SortedMap<ImageDigest, Image>,
+    images: BTreeMap<ImageDigest, Image>,
     reachability: Reachability,
     /// The nodes that were up at the election and have not reported since.
-    unreported: SortedSet<NodeId>,
+    unreported: BTreeSet<NodeId>,
     /// When to stop waiting for those nodes. `None` once the wait is over.
     reports_due: Option<Timestamp>,
     /// The nodes with requests whose tasks have changed.
-    stale_tasks: SortedSet<NodeId>,
+    stale_tasks: BTreeSet<NodeId>,
     /// The images that have waiting requests or too few copies. A change of any node may help them.
-    unfinished: SortedSet<ImageDigest>,
+    unfinished: BTreeSet<ImageDigest>,
     are_unfinished_due: bool,
     /// A pass may take several calls. Work that arrives meanwhile waits for the next, so that none is starved.
     pass: Pass,
     next_pass: Pass,
     /// The nodes whose plan may have changed.
-    stale_plans: SortedSet<NodeId>,
+    stale_plans: BTreeSet<NodeId>,
 }
 
 /// A round of decisions about images.
 #[derive(Debug, Default)]
 struct Pass {
-    images: SortedSet<ImageDigest>,
+    images: BTreeSet<ImageDigest>,
     /// The nodes whose first report is fully considered at the end of the pass.
-    new_nodes: SortedSet<NodeId>,
+    new_nodes: BTreeSet<NodeId>,
 }
 
 impl Distribution {
@@ -187,7 +187,7 @@ impl Distribution {
             self.add_images_by_domain(survival, tables);
         }
         for domain in &mut survival.domains {
-            domain.images.indirect_sort();
+            domain.images.sort();
             domain.images.dedup();
             domain.images.truncate(LOSSES_MAX);
         }
@@ -195,7 +195,7 @@ impl Distribution {
 
     fn add_images_by_domain(&self, survival: &mut Survival, tables: &Tables) {
         let domains = survival.domains.iter().enumerate();
-        let domain_of: SortedMap<NodeId, usize> =
+        let domain_of: BTreeMap<NodeId, usize> =
             domains.flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index))).collect();
         let only_domain = |reference: &str| {
             let digest = ImageDigest::of_reference(reference)?;
@@ -306,13 +306,13 @@ impl Distribution {
         }
     }
 
-    fn set_held(&mut self, node: NodeId, held: SortedMap<ImageDigest, HeldImage>) {
+    fn set_held(&mut self, node: NodeId, held: BTreeMap<ImageDigest, HeldImage>) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
-        let mut held: SortedMap<_, _> = held.into_iter().take(REPORTED_IMAGES_MAX).collect();
+        let mut held: BTreeMap<_, _> = held.into_iter().take(REPORTED_IMAGES_MAX).collect();
         held.values_mut().for_each(|image| image.platforms.truncate(IMAGE_PLATFORMS_MAX));
         let before = std::mem::replace(&mut record.held, held);
         let digests = before.keys().chain(record.held.keys()).copied();
-        let changed: SortedSet<_> = digests.filter(|digest| before.get(digest) != record.held.get(digest)).collect();
+        let changed: BTreeSet<_> = digests.filter(|digest| before.get(digest) != record.held.get(digest)).collect();
         for digest in changed {
             let holds = self.nodes.get(&node).is_some_and(|record| record.held.contains_key(&digest));
             self.change_image(digest, |image| image.set_holder(node, holds));
@@ -323,7 +323,7 @@ impl Distribution {
     fn set_requests(
         &mut self,
         node: NodeId,
-        requests: SortedMap<ImageDigest, ImageRequest>,
+        requests: BTreeMap<ImageDigest, ImageRequest>,
         is_first: bool,
         now: Timestamp,
     ) {
@@ -372,8 +372,8 @@ impl Distribution {
         // The target of a move fetches the image before the task is stopped.
         let tasks = tables.node_tasks(node).chain(tables.tasks_moving_to(node));
         let tasks = tasks.filter(|task| task.desired < TaskState::Shutdown && !task.status.state.is_terminal());
-        let references: SortedSet<&String> = tasks.flat_map(|task| task.spec.container.images()).collect();
-        let used: SortedSet<_> = references.into_iter().filter_map(|image| ImageDigest::of_reference(image)).collect();
+        let references: BTreeSet<&String> = tasks.flat_map(|task| task.spec.container.images()).collect();
+        let used: BTreeSet<_> = references.into_iter().filter_map(|image| ImageDigest::of_reference(image)).collect();
         for (digest, request) in &mut record.requests {
             let has_task = used.contains(digest);
             if has_task != request.has_task {
@@ -407,7 +407,7 @@ impl Distribution {
 }
 
 /// Pinned images, each with the reference by which a spec names it.
-type References<'a> = SortedMap<ImageDigest, &'a String>;
+type References<'a> = BTreeMap<ImageDigest, &'a String>;
 
 /// Returns the images that the service uses or would roll back to.
 fn service_images(service: &Service) -> References<'_> {

@@ -9,9 +9,9 @@ pub(crate) mod controller;
 mod records;
 mod runs;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{FloatingRole, Node, NodeId};
 use shoal_syntax::label::FLOATING_PAUSED;
 
@@ -42,8 +42,8 @@ pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {
 }
 
 /// Returns the floating addresses in a worker's assignments.
-pub(crate) fn node_roles(tables: &Tables, node: NodeId) -> SortedMap<IpAddr, FloatingRole> {
-    let mut roles = SortedMap::new();
+pub(crate) fn node_roles(tables: &Tables, node: NodeId) -> BTreeMap<IpAddr, FloatingRole> {
+    let mut roles = BTreeMap::new();
     for record in tables.floating_addresses() {
         if record.holder == node {
             let previous = record.previous.and_then(|id| tables.node(id)?.data_path_address.parse().ok());

@@ -1,10 +1,10 @@
 //! The inputs of the control plane. They are serializable so that any run can be replayed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, AttachmentId, AttachmentSpec, Availability, Cidr, ClusterId, ClusterSpec, ControlRequest, DataJobReports,
@@ -144,7 +144,7 @@ pub enum Input {
         session: SessionId,
         revision: Revision,
         /// The tasks that have left its routes, and to which its proxy still has requests open.
-        open_requests: SortedSet<TaskId>,
+        open_requests: BTreeSet<TaskId>,
     },
     /// The complete set of data-path faults that a worker's probes have found.
     PathFaults { node: NodeId, session: SessionId, faults: PathFaults },
@@ -162,7 +162,7 @@ pub enum Input {
         session: SessionId,
         /// Keyed by IDs that the worker assigns.
         #[serde(rename = "wishes")]
-        requests: SortedMap<AttachmentId, AttachmentSpec>,
+        requests: BTreeMap<AttachmentId, AttachmentSpec>,
     },
     /// The state of all moves that a worker has been assigned in this session.
     MoveReports { node: NodeId, session: SessionId, reports: MoveReports },

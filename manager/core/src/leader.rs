@@ -23,9 +23,8 @@ mod sessions;
 mod throttle;
 mod verification;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{ControlError, ControlErrorKind, NodeId, RevisionId, SecretOrConfigId, ServiceId, Timestamp};
 
 use crate::dirty::{Dirty, Sweep};
@@ -72,7 +71,7 @@ pub(crate) struct LeaderState {
     /// Commands that are proposed but not yet committed, in log order.
     inflight: VecDeque<crate::ChangeSet>,
     /// Replies that wait for their log entry to commit, by index.
-    pending: SortedMap<u64, Vec<(RequestId, PendingReply)>>,
+    pending: BTreeMap<u64, Vec<(RequestId, PendingReply)>>,
     /// Replies to committed changes that wait for every node to apply them.
     barriers: Vec<Barrier>,
     verifications: Vec<PendingVerification>,
@@ -93,11 +92,11 @@ pub(crate) struct LeaderState {
     /// The offsets of the workers' clocks from this manager's.
     clock_offsets: ClockOffsets,
     /// When each service must next be reconciled even if nothing changes.
-    timers: SortedMap<ServiceId, Timestamp>,
+    timers: BTreeMap<ServiceId, Timestamp>,
     full_pass_at: Timestamp,
     releases_due: Timestamp,
     /// The releases that advance before their next poll, because something that they wait for has changed.
-    woken_releases: SortedSet<RevisionId>,
+    woken_releases: BTreeSet<RevisionId>,
     protection: crate::backups::controller::Controller,
     traffic: crate::traffic::controller::Controller,
     floating: crate::floating::controller::Controller,
@@ -183,7 +182,7 @@ impl LeaderState {
             random,
             prepared: VecDeque::new(),
             inflight: VecDeque::new(),
-            pending: SortedMap::new(),
+            pending: BTreeMap::new(),
             barriers: Vec::new(),
             verifications: Vec::new(),
             dry_runs: DryRuns::default(),
@@ -192,10 +191,10 @@ impl LeaderState {
             cursor: AllocatorCursor::default(),
             fault_reports: FaultReports::default(),
             clock_offsets: ClockOffsets::default(),
-            timers: SortedMap::new(),
+            timers: BTreeMap::new(),
             full_pass_at: now + FULL_PASS_PERIOD,
             releases_due: now,
-            woken_releases: SortedSet::new(),
+            woken_releases: BTreeSet::new(),
             protection: Default::default(),
             closed_sessions: Vec::new(),
             batching_since: None,

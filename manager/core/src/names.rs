@@ -1,6 +1,5 @@
 //! How messages name nodes, tasks and times, how they shorten long text, and which names are valid.
 
-use shoal_collections::IndirectSort;
 use shoal_proto::model::{ControlError, ControlErrorKind, Node, NodeId, Task, Timestamp};
 use shoal_syntax::label::MAINTENANCE;
 
@@ -40,7 +39,7 @@ pub(crate) fn task_name(task: &Task) -> String {
 
 /// Sorts and joins node names, and shortens a long list.
 pub(crate) fn name_list(mut names: Vec<String>) -> String {
-    names.indirect_sort();
+    names.sort();
     let omitted = names.len().saturating_sub(OUTDATED_NODES_NAMED);
     names.truncate(OUTDATED_NODES_NAMED);
     if omitted == 0 { names.join(", ") } else { format!("{} and {omitted} more", names.join(", ")) }

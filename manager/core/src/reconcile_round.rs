@@ -3,9 +3,9 @@
 //! This module owns that order. The [`ReconcileTarget`] decides where the steps go: to the leader's pending state and
 //! from there to the log, or to a dry-run copy.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Move, NodeId, Service, ServiceId, ServiceMode, Timestamp, Volume, VolumeId};
 
 use crate::dirty::Dirty;
@@ -65,7 +65,7 @@ pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F
 /// stays dirty.
 pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
     reconcile_volume_records(target, dirty)?;
-    let (mut changed, mut unfinished) = (SortedSet::new(), SortedSet::new());
+    let (mut changed, mut unfinished) = (BTreeSet::new(), BTreeSet::new());
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
         if !target.reconcile_throttled(service, orchestrate)? {
@@ -110,7 +110,7 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
 }
 
 /// Runs only the part of a round that replaces tasks that lost their node and schedules the replacements.
-pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: SortedSet<ServiceId>) -> Result<(), F::Stop> {
+pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSet<ServiceId>) -> Result<(), F::Stop> {
     for id in services {
         let Some(service) = target.tables().service(id).cloned() else { continue };
         let plan = restart::decide(target.tables(), &service, target.now());
@@ -122,7 +122,7 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: SortedS
         }
     }
     run_allocator(target, allocator::decide_tasks)?;
-    reconcile_homes(target, SortedSet::new(), true)?;
+    reconcile_homes(target, BTreeSet::new(), true)?;
     loop {
         let waiting = |target: &F| target.tables().unplaced_tasks().filter(|task| task.has_cluster_volumes()).count();
         let (before, plan) = (waiting(target), scheduler::decide(target.tables(), target.cache(), target.now()));
@@ -151,10 +151,10 @@ fn reconcile_volume_records<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirt
 /// one, so that the members of a group get the same.
 fn reconcile_homes<F: ReconcileTarget>(
     target: &mut F,
-    changed: SortedSet<String>,
+    changed: BTreeSet<String>,
     schedules: bool,
 ) -> Result<(), F::Stop> {
-    let mut services = if schedules { homes::unassigned(target.tables()) } else { SortedMap::new() };
+    let mut services = if schedules { homes::unassigned(target.tables()) } else { BTreeMap::new() };
     for name in changed {
         services.entry(name).or_default();
     }
@@ -179,7 +179,7 @@ fn reconcile_moves<F: ReconcileTarget>(target: &mut F) -> Result<(), F::Stop> {
 
 fn reconcile_volumes<F: ReconcileTarget>(
     target: &mut F,
-    volumes: &SortedSet<VolumeId>,
+    volumes: &BTreeSet<VolumeId>,
     decide: fn(&Tables, &Volume) -> Plan,
 ) -> Result<(), F::Stop> {
     for id in volumes {
@@ -261,7 +261,7 @@ fn reconcile_slots(tables: &Tables, service: &Arc<Service>, steps_max: usize) ->
 
 /// Runs the allocator for changed services, for those whose allocation failed earlier, and for nodes, attachments and
 /// tasks. Returns false if there was more work than fits in one plan.
-fn allocate<F: ReconcileTarget>(target: &mut F, mut services: SortedSet<ServiceId>) -> Result<bool, F::Stop> {
+fn allocate<F: ReconcileTarget>(target: &mut F, mut services: BTreeSet<ServiceId>) -> Result<bool, F::Stop> {
     services.extend(&target.cursor().starved);
     for id in services {
         if let Some(service) = target.tables().service(id).cloned() {
@@ -287,7 +287,7 @@ fn run_allocator<F: ReconcileTarget>(
     target.perform(plan).map(|()| is_complete)
 }
 
-fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut SortedSet<NodeId>) -> Result<(), F::Stop> {
+fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> Result<(), F::Stop> {
     while let Some(id) = nodes.pop_first() {
         let Some(node) = target.tables().node(id) else { continue };
         let plan = constraint_enforcer::decide(target.tables(), node);
@@ -299,7 +299,7 @@ fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut SortedSet<NodeId>) ->
     Ok(())
 }
 
-fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut SortedSet<SlotKey>) -> Result<(), F::Stop> {
+fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Result<(), F::Stop> {
     while let Some(slot) = slots.pop_first() {
         let mut plan = reaper::decide(target.tables(), slot);
         if target.tables().has_volume_records() {

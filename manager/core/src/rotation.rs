@@ -3,7 +3,8 @@
 //! A spec names each secret by ID, so a return to an earlier spec also returns to its secrets, which may have leaked or no
 //! longer work. Every such return says so, and can keep the current secrets instead.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
     ControlError, ControlErrorKind, Rollback, SecretOrConfigKind, SecretOrConfigRef, Service, ServiceSpec, Share,
 };
@@ -49,7 +50,7 @@ pub(crate) fn returning_secrets<'a>(
     tables: &Tables,
     changes: impl IntoIterator<Item = (Option<&'a ServiceSpec>, &'a ServiceSpec)>,
 ) -> Option<String> {
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     for (current, earlier) in changes {
         for reference in secrets(earlier) {
             let Some(version) = tables.secret_or_config(reference.id) else { continue };

@@ -2,11 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "tests may panic")]
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::{Answer, ControlPlane, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -18,29 +17,29 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The control planes by Raft ID, and the inputs in flight.
 struct Managers {
-    planes: SortedMap<u64, ControlPlane>,
+    planes: BTreeMap<u64, ControlPlane>,
     now: Timestamp,
     /// How far each manager's clock is ahead.
-    ahead: SortedMap<u64, Duration>,
+    ahead: BTreeMap<u64, Duration>,
     /// The managers that are partitioned and suspended.
-    suspended: SortedSet<u64>,
+    suspended: BTreeSet<u64>,
     /// Managers that receive service specs with an enum variant that they do not know.
-    outdated: SortedSet<u64>,
+    outdated: BTreeSet<u64>,
     inputs: VecDeque<(u64, Input)>,
-    replies: SortedMap<RequestId, Result<Answer, ControlError>>,
+    replies: BTreeMap<RequestId, Result<Answer, ControlError>>,
     requests: u64,
 }
 
 impl Managers {
     fn swarm() -> Self {
         let mut managers = Self {
-            planes: SortedMap::new(),
+            planes: BTreeMap::new(),
             now: Timestamp(1_700_000_000_000_000_000),
-            ahead: SortedMap::new(),
-            suspended: SortedSet::new(),
-            outdated: SortedSet::new(),
+            ahead: BTreeMap::new(),
+            suspended: BTreeSet::new(),
+            outdated: BTreeSet::new(),
             inputs: VecDeque::new(),
-            replies: SortedMap::new(),
+            replies: BTreeMap::new(),
             requests: 0,
         };
         managers.start(1, 1);

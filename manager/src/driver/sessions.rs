@@ -2,7 +2,8 @@
 //!
 //! A full queue means that the worker is not reading. The session is closed, so that it cannot block others.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_manager_core::{CloseReason, SessionId};
 use shoal_proto::model::NodeId;
 use tokio::sync::mpsc;
@@ -11,7 +12,7 @@ use super::mailbox::{SessionEvent, SwarmInfo};
 use crate::limits::SESSION_QUEUE;
 
 #[derive(Debug, Default)]
-pub(super) struct Sessions(SortedMap<SessionId, Session>);
+pub(super) struct Sessions(BTreeMap<SessionId, Session>);
 
 #[derive(Debug)]
 struct Session {

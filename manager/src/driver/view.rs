@@ -1,8 +1,8 @@
 //! The driver state that other tasks can read without sending a request.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_manager_core::{Leadership, Member};
 use shoal_proto::model::{Cluster, Timestamp};
 
@@ -19,7 +19,7 @@ pub(crate) struct View {
     /// The Raft IDs of the voting members. The others are learners that are still catching up.
     pub(crate) voters: Vec<u64>,
     /// The Raft IDs of the connected peers.
-    pub(crate) reachable: SortedSet<u64>,
+    pub(crate) reachable: BTreeSet<u64>,
     /// Set if this manager has halted on Raft data that it cannot decode: the error message for users.
     pub(crate) halted: Option<String>,
 }
@@ -32,7 +32,7 @@ impl Default for View {
             cluster: None,
             members: Vec::new(),
             voters: Vec::new(),
-            reachable: SortedSet::new(),
+            reachable: BTreeSet::new(),
             halted: None,
         }
     }

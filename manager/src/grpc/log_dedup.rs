@@ -1,15 +1,14 @@
 //! De-duplicates rejection log messages, so that a caller that retries forever does not flood the log.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
-
-use shoal_collections::SortedSet;
 
 use crate::limits::REJECTIONS_REMEMBERED;
 
 /// The (caller, reason) pairs that have already been logged.
 #[derive(Debug, Default)]
-pub(crate) struct RejectionLog(Mutex<SortedSet<(IpAddr, String)>>);
+pub(crate) struct RejectionLog(Mutex<BTreeSet<(IpAddr, String)>>);
 
 impl RejectionLog {
     /// Logs a rejection as a warning the first time, and at debug level after that.

@@ -3,11 +3,11 @@
 //! Frames from the worker become control plane inputs, and events from the driver become frames. The session is closed
 //! if the worker stops reading or sends an invalid frame.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use shoal_collections::SortedSet;
 use shoal_manager_core::{CloseReason, Input, SessionId, check_node_description};
 use shoal_proto::codec::{decode, encode};
 use shoal_proto::format::FORMAT_VERSION;
@@ -285,7 +285,7 @@ fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Status> {
 
 fn path_faults(faults: shoal_proto::grpc::PathFaults) -> Result<PathFaults, Status> {
     let nodes = |ids: &[String]| {
-        let parsed: Result<SortedSet<NodeId>, _> = ids.iter().map(|id| id.parse::<NodeId>()).collect();
+        let parsed: Result<BTreeSet<NodeId>, _> = ids.iter().map(|id| id.parse::<NodeId>()).collect();
         parsed.map_err(|error| Status::invalid_argument(format!("invalid node ID in a path fault report: {error}")))
     };
     Ok(PathFaults {

@@ -1,15 +1,14 @@
 //! Merges the lines of several nodes by time. It holds at most one batch of each node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 
 use super::LogLine;
 
 /// No queue is empty.
 #[derive(Debug, Default)]
-pub(super) struct Merge(SortedMap<NodeId, VecDeque<LogLine>>);
+pub(super) struct Merge(BTreeMap<NodeId, VecDeque<LogLine>>);
 
 impl Merge {
     pub(super) fn is_empty(&self) -> bool {
@@ -28,7 +27,7 @@ impl Merge {
 
     /// Takes the earliest lines until one node has no more, because its next batch may hold the next line.
     pub(super) fn take(&mut self) -> Vec<LogLine> {
-        let mut heads: SortedSet<_> =
+        let mut heads: BTreeSet<_> =
             self.0.iter().filter_map(|(node, queue)| Some((queue.front()?.time, *node))).collect();
         let mut lines = Vec::new();
         while let Some((_, node)) = heads.pop_first()

@@ -3,9 +3,9 @@
 //!
 //! Its inputs are task and node states and publication events. It reads no clock and does no I/O.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Id, LogOptions, LogResume, LogTarget, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
@@ -23,10 +23,10 @@ pub(super) struct SubscriptionState {
     pub(super) merge: Option<Merge>,
     /// The wall clock time at which the subscription started, for nodes that are added later.
     started_at: Timestamp,
-    sources: SortedMap<NodeId, LogSource>,
+    sources: BTreeMap<NodeId, LogSource>,
     /// The states of the target's tasks that have not been removed.
-    tasks: SortedMap<TaskId, TaskState>,
-    nodes: SortedMap<NodeId, KnownNode>,
+    tasks: BTreeMap<TaskId, TaskState>,
+    nodes: BTreeMap<NodeId, KnownNode>,
     /// Set after the first round of requests.
     started: bool,
     target_removed: bool,
@@ -51,7 +51,7 @@ struct LogSource {
     phase: Phase,
     /// One of its tasks, to which warning lines are attributed. `None` if only its archive is searched.
     task: Option<TaskId>,
-    positions: SortedMap<TaskId, Position>,
+    positions: BTreeMap<TaskId, Position>,
     /// Whether the next request is a resume, because the node has published before or was added later.
     resumes: bool,
     /// The number of interrupted publications since the last line.
@@ -67,7 +67,7 @@ impl LogSource {
         Self {
             phase: Phase::Requested { next: now, until: now + LOG_NODE_TIMEOUT },
             task,
-            positions: SortedMap::new(),
+            positions: BTreeMap::new(),
             resumes,
             interruptions: 0,
             warned: false,
@@ -120,9 +120,9 @@ impl SubscriptionState {
             follow: options.follow,
             merge: options.ordered.then(Merge::default),
             started_at,
-            sources: SortedMap::new(),
-            tasks: SortedMap::new(),
-            nodes: SortedMap::new(),
+            sources: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            nodes: BTreeMap::new(),
             started: false,
             target_removed: false,
             has_gap: false,
@@ -133,7 +133,7 @@ impl SubscriptionState {
     /// Replaces the set of known nodes.
     pub(super) fn set_nodes<'a>(&mut self, nodes: impl Iterator<Item = &'a Node>, now: Instant) {
         let seen: Vec<&Node> = nodes.collect();
-        let ids: SortedSet<NodeId> = seen.iter().map(|node| node.id).collect();
+        let ids: BTreeSet<NodeId> = seen.iter().map(|node| node.id).collect();
         self.nodes.retain(|id, _| ids.contains(id));
         for node in seen {
             self.update_node(node, now);
@@ -166,7 +166,7 @@ impl SubscriptionState {
     /// Replaces the set of the target's tasks. Tasks that are not listed have been removed.
     pub(super) fn set_tasks<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, now: Instant) {
         let seen: Vec<&Task> = tasks.collect();
-        let ids: SortedSet<TaskId> = seen.iter().map(|task| task.id).collect();
+        let ids: BTreeSet<TaskId> = seen.iter().map(|task| task.id).collect();
         self.tasks.retain(|id, _| ids.contains(id));
         for task in seen {
             self.update_task(task, now);

@@ -1,9 +1,10 @@
 //! The JSON types of Docker's secret provider protocol.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_manager_core::DriverRequest;
 use shoal_proto::model::{EndpointMode, PortProtocol, PublishMode, SensitiveBytes, Service};
 
@@ -15,15 +16,15 @@ use crate::limits::PLUGIN_RESPONSE_BYTES;
 #[serde(rename_all = "PascalCase")]
 pub(super) struct SecretRequest<'a> {
     secret_name: &'a str,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    secret_labels: &'a SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    secret_labels: &'a BTreeMap<String, String>,
     #[serde(skip_serializing_if = "str::is_empty")]
     service_hostname: &'a str,
     #[serde(rename = "ServiceID")]
     service_id: String,
     service_name: &'a str,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    service_labels: &'a SortedMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    service_labels: &'a BTreeMap<String, String>,
     #[serde(rename = "TaskID")]
     task_id: String,
     task_name: String,

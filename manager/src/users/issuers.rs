@@ -1,5 +1,6 @@
 //! Fetches and caches the keys of OIDC issuers. Only an administrator's settings choose the URL, never a token.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +10,6 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
-use shoal_collections::SortedMap;
 use shoal_syntax::access::OidcTrust;
 use time::OffsetDateTime;
 use tokio::sync::Mutex;
@@ -22,7 +22,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 /// The keys by the issuer's URL and roots. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Issuers(Arc<Mutex<SortedMap<[String; 2], SharedKeys>>>);
+pub struct Issuers(Arc<Mutex<BTreeMap<[String; 2], SharedKeys>>>);
 
 type SharedKeys = Arc<Mutex<Keys>>;
 

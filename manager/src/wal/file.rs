@@ -11,7 +11,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use shoal_collections::IndirectSort;
 use shoal_manager_core::{LogEntry, Persist, Restored, SnapshotRecord};
 
 use super::record::Record;
@@ -392,8 +391,8 @@ fn list(directory: &Path) -> Result<DirectoryListing, LogError> {
             names.snapshots.push(index);
         }
     }
-    names.segments.indirect_sort();
-    names.snapshots.indirect_sort();
+    names.segments.sort();
+    names.snapshots.sort();
     Ok(names)
 }
 

@@ -1,5 +1,6 @@
 //! API backend for the audit log.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -7,7 +8,6 @@ use std::time::Instant;
 use shoal_api::types::{AuditEntry, AuditLog, AuditResult};
 use shoal_api::{ApiError, AuditBackend, AuditQuery, Caller};
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;
 use shoal_spawn::spawn_blocking;
@@ -53,7 +53,7 @@ impl Audit {
                         if node.manager.is_none() {
                             own.entries.iter_mut().for_each(|entry| entry.node.clone_from(&name));
                         }
-                        let known: SortedSet<_> = log.entries.iter().map(|it| (it.time, &it.node)).collect();
+                        let known: BTreeSet<_> = log.entries.iter().map(|it| (it.time, &it.node)).collect();
                         own.entries.retain(|it| !known.contains(&(it.time, &it.node)));
                         log.truncated |= own.truncated;
                         merge(&mut log, own.entries, query.limit);

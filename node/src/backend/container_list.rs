@@ -1,12 +1,12 @@
 //! Lists and inspects this node's containers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use shoal_api::types::{ContainerInspect, ContainerSummary, Filters, GraphDriver, PortSummary};
 use shoal_api::{ApiError, ContainerListQuery};
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_engine::{ContainerSpec, ContainerView, HealthStatus, Owner, RunState};
 use shoal_proto::model::Timestamp;
 
@@ -62,8 +62,8 @@ impl Containers {
         let (engine, now) = (self.worker.containers(), crate::swarm::now());
         let filter = self.list_filter(query)?;
         let mut views = engine.list();
-        views.indirect_sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
-        let mut link_names: SortedMap<String, Vec<String>> = SortedMap::new();
+        views.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let mut summaries = Vec::new();
         for view in &views {
             let spec = engine.spec(&view.record.id);
@@ -112,7 +112,7 @@ impl Containers {
         let record = &view.record;
         let parent = |id: &String| Some(self.worker.images().inspect(id).ok()?.parent?.to_string());
         let is_in_lineage = |wanted: String| {
-            let mut seen = SortedSet::new();
+            let mut seen = BTreeSet::new();
             let lineage = successors(Some(record.image_id.clone()), parent);
             lineage.take_while(|id| seen.insert(id.clone())).any(|id| id == wanted)
         };

@@ -1,10 +1,10 @@
 //! A typed client for the control API, which goes through this node's manager.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use shoal_api::types::ErrorResponse;
 use shoal_api::{ApiError, Caller, CallerKind, ErrorKind};
-use shoal_collections::SortedMap;
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Actor, ActorKind, AlertChannel, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume,
@@ -177,7 +177,7 @@ impl ControlClient {
         call!(self, ControlRequest::Survive { by: by.to_owned() }, ControlReply::FailuresAnalyzed(reply) => *reply)
     }
 
-    pub(super) async fn networks(&self) -> Result<SortedMap<NetworkId, Network>, ApiError> {
+    pub(super) async fn networks(&self) -> Result<BTreeMap<NetworkId, Network>, ApiError> {
         let networks = call!(self, ControlRequest::ListNetworks, ControlReply::Networks(networks) => networks)?;
         Ok(networks.into_iter().map(|network| (network.id, network)).collect())
     }

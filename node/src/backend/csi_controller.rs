@@ -3,11 +3,11 @@
 //! It keeps no state that the next leader needs: the pending operations are derived from the state store, and all are
 //! idempotent. Invariant: at most one call per volume is in flight.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_api::ApiError;
-use shoal_collections::SortedMap;
 use shoal_manager::{Change, ChangeSet};
 use shoal_proto::model::{ControlRequest, VolumeId, VolumeOutcome};
 use shoal_spawn::boxed;
@@ -26,7 +26,7 @@ pub(super) async fn control_volumes(swarm: &SwarmHandle, plugins: CsiPlugins) {
         if let Some(control) = swarm.leader_control() {
             let manager = control.manager().clone();
             let controller =
-                CsiController { control, plugins: plugins.clone(), attempts: SortedMap::new(), calls: JoinSet::new() };
+                CsiController { control, plugins: plugins.clone(), attempts: BTreeMap::new(), calls: JoinSet::new() };
             tokio::select! {
                 () = controller.run() => {}
                 _deposed = manager.wait_for_status(|status| !status.is_leader) => {}
@@ -40,7 +40,7 @@ pub(super) async fn control_volumes(swarm: &SwarmHandle, plugins: CsiPlugins) {
 struct CsiController {
     control: ControlClient,
     plugins: CsiPlugins,
-    attempts: SortedMap<VolumeId, Attempt>,
+    attempts: BTreeMap<VolumeId, Attempt>,
     /// Calls in flight. Each returns whether it succeeded.
     calls: JoinSet<(VolumeId, bool)>,
 }
@@ -70,7 +70,7 @@ impl CsiController {
 
     async fn start_calls(&mut self) -> Result<(), ApiError> {
         let operations = self.control.volume_operations().await?;
-        let by_volume: SortedMap<_, _> =
+        let by_volume: BTreeMap<_, _> =
             operations.chunk_by(|one, next| one.0.id == next.0.id).map(|all| (all[0].0.id, all)).collect();
         self.attempts.retain(|id, attempt| attempt.retry_at.is_none() || by_volume.contains_key(id));
         for (id, operations) in by_volume {

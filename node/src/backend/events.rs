@@ -1,12 +1,12 @@
 //! The API's event feed, which merges local events from the worker with swarm events from the managers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{EventActor, EventMessage, Timestamp};
 use shoal_api::{ApiError, EventFeed};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::{LocalEvent, LocalEventKind};
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::human::counted;
@@ -31,7 +31,7 @@ pub(super) async fn event_feed(
             let read = spawn_blocking(move || swarm.since(since_nanos)).await;
             let (mut past, live) = read.map_err(|error| read_error(&error))?.map_err(|error| read_error(&error))?;
             past.extend(local.past.into_iter().map(Arc::unwrap_or_clone).map(local_message));
-            past.indirect_sort_by_key(|event| event.time_nano);
+            past.sort_by_key(|event| event.time_nano);
             (past, live)
         }
     };
@@ -72,7 +72,7 @@ fn local_message(event: LocalEvent) -> EventMessage {
         LocalEventKind::Volume => "volume",
     };
     let seconds = event.time.0.div_euclid(1_000_000_000);
-    let attributes: SortedMap<String, String> = event.attributes;
+    let attributes: BTreeMap<String, String> = event.attributes;
     EventMessage {
         kind: kind.to_owned(),
         action: event.action,

@@ -8,7 +8,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::types::{FilesystemChange, PathStat, Timestamp};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
 use shoal_async_trait::async_trait;
-use shoal_collections::IndirectSort;
 use shoal_engine::{CommitOptions, CopyOptions};
 use shoal_image::archive::Change;
 use shoal_worker::WorkerHandle;
@@ -72,7 +71,7 @@ impl FilesBackend for Files {
         config.config = convert::commit_config(&record.config, request.config).map_err(invalid)?;
         let volumes = &mut config.config.volumes;
         volumes.extend(engine.spec(&record.id).map(|spec| spec.volumes).unwrap_or_default());
-        volumes.indirect_sort();
+        volumes.sort();
         volumes.dedup();
         shoal_build::apply_changes(&mut config, &request.changes).map_err(invalid)?;
         (config.author, config.comment) = (request.author, request.comment);

@@ -4,13 +4,13 @@
 //! The leader's node polls the registry with the service's credentials. All tasks of one rollout use the same digest. A
 //! digest that was rolled back is not retried until the tag points to a different one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use shoal_api::types::DistributionInspect;
 use shoal_api::{ApiError, ImageBackend};
-use shoal_collections::SortedMap;
 use shoal_manager::watch_interval;
 use shoal_proto::model::{ControlRequest, Rollback, Service, ServiceId};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -32,7 +32,7 @@ pub(super) struct ImageWatch {
 impl ImageWatch {
     /// Polls for new images until cancelled.
     pub(super) async fn run(&self) {
-        let mut last_checked: SortedMap<ServiceId, Instant> = SortedMap::new();
+        let mut last_checked: BTreeMap<ServiceId, Instant> = BTreeMap::new();
         let mut round = interval(IMAGE_WATCH_INTERVAL);
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -48,7 +48,7 @@ impl ImageWatch {
                     continue;
                 }
             };
-            let watched: SortedMap<ServiceId, (Service, Duration)> = services
+            let watched: BTreeMap<ServiceId, (Service, Duration)> = services
                 .into_iter()
                 .filter_map(|view| {
                     let interval = watch_interval(&view.service.spec).ok().flatten()?;

@@ -2,6 +2,7 @@
 
 mod pinning;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
@@ -12,7 +13,6 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
 use shoal_async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
@@ -59,7 +59,7 @@ impl ImageBackend for Images {
     async fn list_images(&self, query: ImageListQuery) -> Result<Vec<ImageSummary>, ApiError> {
         let filters = image_filters(&query)?;
         let records = self.worker.images().list(&filters).map_err(|error| image_error(&error))?;
-        let shared_sizes = if query.shared_size { self.worker.images().shared_sizes() } else { SortedMap::new() };
+        let shared_sizes = if query.shared_size { self.worker.images().shared_sizes() } else { BTreeMap::new() };
         let containers = self.worker.containers().list();
         let summaries = records.into_iter().map(|record| {
             let users = containers.iter().filter(|view| view.record.image_id == record.id.as_str()).count();
@@ -119,7 +119,7 @@ impl ImageBackend for Images {
         let found = self.worker.images().declared_volumes(&reference, &digest.parse().ok()?, registry_auth(auth)).await;
         let declared =
             found.inspect_err(|error| tracing::warn!(name, %error, "failed to read an image's volumes")).ok()?;
-        let paths: SortedSet<String> = declared.iter().map(|path| clean_path(&format!("/{path}"))).collect();
+        let paths: BTreeSet<String> = declared.iter().map(|path| clean_path(&format!("/{path}"))).collect();
         Some(paths.into_iter().filter(|path| path != "/").collect())
     }
 
@@ -154,7 +154,7 @@ impl ImageBackend for Images {
 
 impl Images {
     /// Returns the images that the leader relies on this node to keep.
-    pub(super) fn kept_for_swarm(&self) -> SortedSet<ImageId> {
+    pub(super) fn kept_for_swarm(&self) -> BTreeSet<ImageId> {
         let find = |name: &String| self.worker.images().find_by_digest(Reference::parse(name).ok()?.digest()?);
         self.worker.assignments().kept_images.iter().filter_map(find).collect()
     }

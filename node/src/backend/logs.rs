@@ -1,9 +1,10 @@
 //! Service and task logs, which this node's manager collects from all nodes.
 
+use std::collections::BTreeSet;
+
 use futures_util::stream::{self, unfold};
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::{ApiError, Caller, ErrorKind, LogFeed, LogRecord, LogsQuery, OutputStream};
-use shoal_collections::SortedSet;
 use shoal_engine::LogPattern;
 use shoal_manager::{LogLine, LogStream, Tables};
 use shoal_proto::model::{
@@ -109,7 +110,7 @@ async fn collect_logs(
     let tables = if is_limited { Some(control.tables().await?) } else { None };
     let has_tail = options.tail.is_some_and(|lines| lines > 0);
     let pattern = log_pattern(options.grep.as_deref())?;
-    let filter = pattern.map(|pattern| Filter { pattern, has_tail, warned: SortedSet::new() });
+    let filter = pattern.map(|pattern| Filter { pattern, has_tail, warned: BTreeSet::new() });
     let lines = control.logs(target, service, options).await?;
     let batches = unfold((lines, filter), |(mut lines, filter)| async move {
         match (lines.recv().await?, filter) {
@@ -142,7 +143,7 @@ struct Filter {
     pattern: LogPattern,
     /// Such a node then sends only its last lines, so earlier matches are missing.
     has_tail: bool,
-    warned: SortedSet<NodeId>,
+    warned: BTreeSet<NodeId>,
 }
 
 impl Filter {
@@ -252,7 +253,7 @@ mod tests {
         let other = line(LogStream::Stdout, "ok\n");
         let warning = line(LogStream::Warning, "a node is down\n");
         let lines = vec![matching.clone(), other.clone(), warning.clone(), other];
-        let mut filter = Filter { pattern: LogPattern::new("err").unwrap(), has_tail: false, warned: SortedSet::new() };
+        let mut filter = Filter { pattern: LogPattern::new("err").unwrap(), has_tail: false, warned: BTreeSet::new() };
         assert_eq!(filter.apply(lines.clone()), [matching, warning]);
 
         filter.has_tail = true;

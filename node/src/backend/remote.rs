@@ -11,7 +11,6 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use serde::de::DeserializeOwned;
 use shoal_api::{ApiError, Caller, NodeError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
 use shoal_async_trait::async_trait;
-use shoal_collections::IndirectSort;
 use shoal_engine::{ContainerError, Owner};
 use shoal_manager::Tables;
 use shoal_peer::{PausableStream, PeerError, Peers, Stream};
@@ -161,7 +160,7 @@ impl NodeQueries {
 }
 
 fn sort_by_hostname(nodes: &mut [Node]) {
-    nodes.indirect_sort_by(|a, b| (&a.description.hostname, a.id).cmp(&(&b.description.hostname, b.id)));
+    nodes.sort_by(|a, b| (&a.description.hostname, a.id).cmp(&(&b.description.hostname, b.id)));
 }
 
 /// Runs a bounded number of queries at a time, and abandons those that have not finished at the deadline.

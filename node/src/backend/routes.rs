@@ -1,5 +1,6 @@
 //! API backend for HTTP routes. It reads this manager's copy of the store, so it works without a quorum.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_api::types::{
@@ -8,7 +9,6 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedSet;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
 use shoal_proto::format::FormatVersion;
@@ -64,7 +64,7 @@ impl RouteBackend for Routes {
     async fn retry_certificates(&self, host: &str) -> Result<Vec<RouteRetry>, ApiError> {
         let tables = self.tables().await?;
         let caller = Caller::current();
-        let mut hosts = SortedSet::new();
+        let mut hosts = BTreeSet::new();
         for (service, spec) in tables.routed_services() {
             if caller.rights.has(Right::Operate, service.spec.stack()) {
                 hosts.extend(spec.routes.iter().filter(|route| route.is_tls).map(|route| route.host.as_str()));

@@ -1,5 +1,6 @@
 //! API backend for services and their tasks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -12,7 +13,6 @@ use shoal_api::{
     ServiceListQuery, ServiceUpdateQuery,
 };
 use shoal_async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager::rotation;
 use shoal_proto::model::{
     self, AUTOSCALE, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode,
@@ -244,7 +244,7 @@ impl Services {
         view: ServiceView,
         with_status: bool,
         defaults: Defaults,
-        networks: &SortedMap<NetworkId, Network>,
+        networks: &BTreeMap<NetworkId, Network>,
     ) -> Service {
         let mut service = convert::service(view, with_status, defaults, networks);
         if let Ok(address) = self.swarm.view().address.parse() {
@@ -295,7 +295,7 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
 
 fn task_filter(filters: &Filters) -> Result<TaskFilter, ApiError> {
     let all = |key: &str| filters.values(key).map(str::to_owned).collect::<Vec<_>>();
-    let desired = filters.values("desired-state").map(desired_state).collect::<Result<SortedSet<_>, _>>()?;
+    let desired = filters.values("desired-state").map(desired_state).collect::<Result<BTreeSet<_>, _>>()?;
     Ok(TaskFilter {
         services: all("service"),
         nodes: all("node"),

@@ -2,10 +2,10 @@
 //!
 //! A node that fails or is silent gets an entry with an error, and delays the response only until a common deadline.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_async_trait::async_trait;
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_spawn::spawn_blocking;
 
 use nix::sys::statvfs::statvfs;
@@ -61,7 +61,7 @@ impl SwarmUsageBackend for SwarmUsage {
         });
         let mut nodes: Vec<NodeStats> = nodes.collect();
         if tasks.listed && !Caller::current().rights.has(Right::View, None) {
-            let visible: SortedSet<String> =
+            let visible: BTreeSet<String> =
                 control.services().await?.iter().map(|view| view.service.id.to_string()).collect();
             nodes.iter_mut().for_each(|node| node.tasks.retain(|task| visible.contains(&task.service_id)));
         }
@@ -77,7 +77,7 @@ impl SwarmUsageBackend for SwarmUsage {
         };
         let samples = if listed { engine.usage(is_selected).await.map_err(container_error)? } else { Vec::new() };
         let mut tasks: Vec<_> = samples.iter().map(convert::task_stats).collect();
-        tasks.indirect_sort_by(|a, b| a.name.cmp(&b.name));
+        tasks.sort_by(|a, b| a.name.cmp(&b.name));
         let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
         let ((node_id, hostname), data_root) = (self.own_names(), self.settings.data_root.clone());
         let read_host = move || {
@@ -126,7 +126,7 @@ impl SwarmUsageBackend for SwarmUsage {
     }
 
     async fn node_volumes(&self, measure: bool) -> Result<NodeVolumes, ApiError> {
-        let mut users: SortedMap<String, SortedSet<String>> = SortedMap::new();
+        let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for view in self.worker.containers().list() {
             for volume in view.record.mounts.iter().filter_map(|mount| mount.volume()) {
                 users.entry(volume.to_owned()).or_default().insert(view.record.name.clone());
@@ -136,10 +136,10 @@ impl SwarmUsageBackend for SwarmUsage {
         let local = store.list().map_err(volume_error)?;
         let (plugin_volumes, mut warnings) = store.list_in_plugins(&users.keys().cloned().collect()).await;
         warnings.extend(store.unreadable());
-        let sizes = if measure { self.volume_sizes(&local, &mut warnings).await } else { SortedMap::new() };
+        let sizes = if measure { self.volume_sizes(&local, &mut warnings).await } else { BTreeMap::new() };
         let local = local.into_iter().map(|volume| ((volume.name, "local".to_owned()), volume.labels));
         let in_plugins = plugin_volumes.into_iter().map(|it| ((it.volume.name, it.volume.driver), it.volume.labels));
-        let all: SortedMap<_, _> = local.chain(in_plugins).collect();
+        let all: BTreeMap<_, _> = local.chain(in_plugins).collect();
         let volumes = all.into_iter().map(|((name, driver), labels)| NodeVolume {
             containers: users.get(&name).into_iter().flatten().cloned().collect(),
             labels: labels.into_iter().collect(),
@@ -192,9 +192,9 @@ impl SwarmUsageBackend for SwarmUsage {
 
 impl SwarmUsage {
     /// Measures volumes until [`VOLUME_SIZES_TIMEOUT`] has passed, and then adds a warning.
-    async fn volume_sizes(&self, volumes: &[Volume], warnings: &mut Vec<String>) -> SortedMap<String, u64> {
+    async fn volume_sizes(&self, volumes: &[Volume], warnings: &mut Vec<String>) -> BTreeMap<String, u64> {
         let deadline = Instant::now() + VOLUME_SIZES_TIMEOUT;
-        let mut sizes = SortedMap::new();
+        let mut sizes = BTreeMap::new();
         for volume in volumes {
             let store = self.worker.volumes().clone();
             let measured = volume.clone();
@@ -223,7 +223,7 @@ async fn select_nodes(control: &ControlClient, references: &[String]) -> Result<
     if references.is_empty() {
         return Ok(control.nodes().await?.into_iter().map(|view| view.node).collect());
     }
-    let mut nodes = SortedMap::new();
+    let mut nodes = BTreeMap::new();
     for reference in references {
         let node = control.node(reference).await?.node;
         nodes.insert(node.id, node);
@@ -238,9 +238,9 @@ async fn keep_nodes_that_run(
 ) -> Result<(), ApiError> {
     let tasks = control.tasks(TaskFilter { services, ..TaskFilter::default() }).await?;
     let started = || tasks.iter().filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running));
-    let with_task: SortedSet<_> = started().filter_map(|task| task.node).collect();
+    let with_task: BTreeSet<_> = started().filter_map(|task| task.node).collect();
     let wanted = started().filter(|task| task.desired < TaskState::Shutdown);
-    let with_wanted_task: SortedSet<_> = wanted.filter_map(|task| task.node).collect();
+    let with_wanted_task: BTreeSet<_> = wanted.filter_map(|task| task.node).collect();
     // A node that is down cannot report that its replaced tasks have stopped.
     nodes.retain(|node| match node.status.state {
         NodeState::Down => with_wanted_task.contains(&node.id),

@@ -1,5 +1,6 @@
 //! API backend for container stats, process lists, disk usage and pruning.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_api::types::{
@@ -11,7 +12,6 @@ use shoal_api::{
     ImageListQuery, PruneQuery, UsageBackend,
 };
 use shoal_async_trait::async_trait;
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
@@ -120,7 +120,7 @@ impl UsageBackend for Usage {
         self.volumes.check_volume_users_are_known()?;
         let volumes = self.worker.volumes().clone();
         let found = volumes.list().map_err(volume_error)?;
-        let mut used: SortedSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
+        let mut used: BTreeSet<String> = self.volumes.used_volumes().map(|(name, _)| name).collect();
         // A service that sleeps or is scaled to zero has no container.
         let assignments = self.worker.assignments();
         used.extend(assignments.local_volumes.iter().filter(|(_, it)| it.is_in_use).map(|(name, _)| name.clone()));
@@ -191,7 +191,7 @@ impl Usage {
         let mut logs: Vec<LogUsage> = measured.map_err(|error| ApiError::from_source(&error))?;
         logs.push(LogUsage { size: bytes(self.worker.archived_log_size().await), ..LogUsage::default() });
         logs.retain(|log| log.size > 0);
-        logs.indirect_sort_by_key(|log| std::cmp::Reverse(log.size));
+        logs.sort_by_key(|log| std::cmp::Reverse(log.size));
         Ok(logs)
     }
 }

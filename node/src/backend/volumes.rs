@@ -1,9 +1,10 @@
 //! API backend for volumes.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{Filters, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
 use shoal_api::{ApiError, ErrorKind, VolumeBackend};
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedSet;
 use shoal_plugin::{PluginError, short_name};
 use shoal_proto::model::{ControlRequest, Timestamp, Version};
 use shoal_spawn::spawn_blocking;
@@ -61,7 +62,7 @@ impl VolumeBackend for Volumes {
     /// unavailable, the response has a warning instead.
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
         let volumes = self.worker.volumes().list().map_err(|error| container_error(error.into()))?;
-        let mut used: SortedSet<String> = self.used_volumes().map(|(name, _)| name).collect();
+        let mut used: BTreeSet<String> = self.used_volumes().map(|(name, _)| name).collect();
         let wants_plugins = filters.matches("driver", |driver| driver != "local");
         let (plugin_volumes, mut warnings) =
             if wants_plugins { self.worker.volumes().list_in_plugins(&used).await } else { Default::default() };

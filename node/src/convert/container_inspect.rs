@@ -1,12 +1,12 @@
 //! Converts this node's containers to the responses of container list and inspect.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_api::types::{
     self, ContainerInspect, ContainerNetworkSettings, ContainerSummary, Empty, EndpointSettings, HealthConfig,
     HostConfig, LogConfig, MountPoint, PortBinding, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
 };
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerRecord, ContainerSpec, ContainerView, Health, MASKED_PATHS, READONLY_PATHS, SHM_SIZE};
 use shoal_image::Healthcheck;
 use shoal_network::AttachmentNetwork;
@@ -114,7 +114,7 @@ pub fn container_inspect(facts: ContainerFacts<'_>) -> ContainerInspect {
     inspect
 }
 
-fn network_settings(view: &ContainerView, networks: SortedMap<String, EndpointSettings>) -> ContainerNetworkSettings {
+fn network_settings(view: &ContainerView, networks: BTreeMap<String, EndpointSettings>) -> ContainerNetworkSettings {
     let bridge = networks.get("bridge").cloned().unwrap_or_default();
     // Unlike Docker, this also shows the address of a container that is not on the default bridge.
     let primary = networks.get("bridge").or(networks.values().next());

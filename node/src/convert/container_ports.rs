@@ -1,10 +1,9 @@
 //! Converts a standalone container's port bindings, and shows any container's ports in inspect.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
 use shoal_api::types::{ContainerConfig, HostConfig, PortBinding};
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerSpec, ContainerView};
 use shoal_network::PortRequest;
 use shoal_proto::model::PortProtocol;
@@ -81,8 +80,8 @@ pub(super) fn protocol_name(protocol: PortProtocol) -> &'static str {
 }
 
 /// Returns `HostConfig.PortBindings` for a spec.
-pub(super) fn requested_bindings(spec: &ContainerSpec) -> SortedMap<String, Vec<PortBinding>> {
-    let mut bindings: SortedMap<String, Vec<PortBinding>> = SortedMap::new();
+pub(super) fn requested_bindings(spec: &ContainerSpec) -> BTreeMap<String, Vec<PortBinding>> {
+    let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
     for port in &spec.ports {
         let host_port = match (port.first, port.last) {
             (0, _) => String::new(),
@@ -97,12 +96,12 @@ pub(super) fn requested_bindings(spec: &ContainerSpec) -> SortedMap<String, Vec<
 }
 
 /// Returns the host ports that are forwarded to a container. A standalone container has them only while it is running.
-pub(super) fn active_bindings(view: &ContainerView) -> SortedMap<String, Vec<PortBinding>> {
+pub(super) fn active_bindings(view: &ContainerView) -> BTreeMap<String, Vec<PortBinding>> {
     let network = &view.record.network;
     let of_task = network.ports.iter().map(|port| (None, port.published_port, port.target_port, port.protocol));
     let standalone = network.bindings.iter().filter(|_| view.state.is_running());
     let standalone = standalone.map(|port| (port.host_ip, port.published, port.target, port.protocol));
-    let mut bindings: SortedMap<String, Vec<PortBinding>> = SortedMap::new();
+    let mut bindings: BTreeMap<String, Vec<PortBinding>> = BTreeMap::new();
     for (address, published, target, protocol) in of_task.chain(standalone) {
         let host_ip = address.map_or_else(|| "0.0.0.0".to_owned(), |address| address.to_string());
         let binding = PortBinding { host_ip, host_port: published.to_string() };
@@ -112,10 +111,10 @@ pub(super) fn active_bindings(view: &ContainerView) -> SortedMap<String, Vec<Por
 }
 
 /// Returns `NetworkSettings.Ports`. A port that is exposed but not published has no bindings.
-pub(super) fn api_ports(view: &ContainerView) -> SortedMap<String, Option<Vec<PortBinding>>> {
+pub(super) fn api_ports(view: &ContainerView) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let is_reachable = view.state.is_running() && !view.record.network.interfaces.is_empty();
     let exposed = view.record.config.exposed_ports.iter().filter(|_| is_reachable);
-    let mut ports: SortedMap<_, _> = exposed.map(|port| (with_protocol(port), None)).collect();
+    let mut ports: BTreeMap<_, _> = exposed.map(|port| (with_protocol(port), None)).collect();
     ports.extend(active_bindings(view).into_iter().map(|(port, bindings)| (port, Some(bindings))));
     ports
 }

@@ -1,10 +1,10 @@
 //! Converts a container's settings for one network, and shows its endpoints in inspect and in the container list.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
 use shoal_api::types::{EndpointIpamConfig, EndpointSettings};
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerRecord, ContainerSpec, ContainerView};
 use shoal_network::{AttachmentNetwork, ContainerInterface, EndpointConfig, MacAddress};
 use shoal_proto::model::SHORT_ID;
@@ -65,7 +65,7 @@ pub(super) fn api_endpoints(
     view: &ContainerView,
     spec: Option<&ContainerSpec>,
     network_name: &dyn Fn(AttachmentNetwork) -> Option<String>,
-) -> SortedMap<String, EndpointSettings> {
+) -> BTreeMap<String, EndpointSettings> {
     let record = &view.record;
     let mode = &record.network.mode;
     if matches!(mode.as_str(), "host" | "none") {
@@ -87,7 +87,7 @@ pub(super) fn api_endpoints(
 }
 
 /// The bridge is listed only if it is the task's sole network. Otherwise it only provides egress.
-fn task_endpoints(record: &ContainerRecord) -> SortedMap<String, EndpointSettings> {
+fn task_endpoints(record: &ContainerRecord) -> BTreeMap<String, EndpointSettings> {
     let all = &record.network.interfaces;
     let endpoint = |interface: &ContainerInterface| {
         let settings = EndpointSettings {

@@ -3,10 +3,10 @@
 //! The model does not tell an omitted part from one that holds only defaults, but tools that compare specs do. The
 //! names of the parts that the client sent are therefore stored with the spec, so they must never change.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_api::types;
-use shoal_collections::SortedSet;
 use shoal_proto::model::{GivenParts, UpdateConfig};
 
 use super::validation::nanoseconds;
@@ -26,7 +26,7 @@ pub enum Defaults {
 
 /// Lists the optional parts that a client's spec has. The spec is not changed.
 pub(super) fn given_parts(spec: &mut types::ServiceSpec) -> GivenParts {
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     Visitor::Record(&mut names).service(spec);
     GivenParts(Some(names))
 }
@@ -49,8 +49,8 @@ pub(super) fn restore_parts(spec: &mut types::ServiceSpec, given: &GivenParts, d
 
 /// Walks the optional parts of a spec, so that recording and restoring agree on them.
 enum Visitor<'a> {
-    Record(&'a mut SortedSet<String>),
-    Restore(&'a SortedSet<String>, Defaults),
+    Record(&'a mut BTreeSet<String>),
+    Restore(&'a BTreeSet<String>, Defaults),
 }
 
 impl Visitor<'_> {

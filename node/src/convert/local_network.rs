@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use shoal_api::types;
-use shoal_collections::IndirectSort;
 use shoal_network::{LocalMember, LocalNetworkSpec, LocalNetworkView, MacAddress};
 use shoal_proto::model::{Cidr, IpamConfig, LocalDriver};
 
@@ -29,7 +28,7 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
     let configs: Vec<_> = ipam.config.into_iter().filter(|config| *config != types::IpamConfig::default()).collect();
     let reserved = reserved_addresses(&configs)?;
     let mut named: Vec<IpamConfig> = configs.into_iter().map(ipam_config).collect::<Result<_, _>>()?;
-    named.indirect_sort_by_key(|config| config.subnet.address.is_ipv6());
+    named.sort_by_key(|config| config.subnet.address.is_ipv6());
     let mut named = named.into_iter();
     let first = named.next();
     let config_from = request.config_from.map(|from| from.network).filter(|name| !name.is_empty());

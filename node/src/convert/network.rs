@@ -1,9 +1,9 @@
 //! Converts swarm networks.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_api::types;
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AddressFamilies, Cidr, HostState, HostVerification, IpamConfig, LocalDriver, Network, NetworkDriver, NetworkSpec,
     PerHost, TaskEndpoint,
@@ -66,7 +66,7 @@ pub(super) fn families(ipv4: Option<bool>, ipv6: Option<bool>) -> Result<Address
 }
 
 /// Parses the `--aux-address` entries, which are never allocated to containers.
-pub(super) fn reserved_addresses(configs: &[types::IpamConfig]) -> Result<SortedMap<String, IpAddr>, ValidationError> {
+pub(super) fn reserved_addresses(configs: &[types::IpamConfig]) -> Result<BTreeMap<String, IpAddr>, ValidationError> {
     let read = |(name, text): (&String, &String)| {
         let invalid = |_| ValidationError::new("IPAM.Config.AuxiliaryAddresses", text, "expected an IP address");
         Ok((name.clone(), text.parse().map_err(invalid)?))

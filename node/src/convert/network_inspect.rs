@@ -1,10 +1,10 @@
 //! The details in a network inspect response: the services and tasks on the network, its peer nodes, and this node's
 //! containers.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use shoal_api::types;
-use shoal_collections::SortedMap;
 use shoal_engine::ContainerView;
 use shoal_network::ContainerInterface;
 use shoal_proto::model::{
@@ -51,7 +51,7 @@ pub fn assigned_network(id: NetworkId, network: &NetworkAssignment) -> types::Ne
 
 /// Returns this node's running containers on a network, by container ID.
 #[must_use]
-pub fn network_containers(id: NetworkId, containers: &[ContainerView]) -> SortedMap<String, types::EndpointResource> {
+pub fn network_containers(id: NetworkId, containers: &[ContainerView]) -> BTreeMap<String, types::EndpointResource> {
     let network = id.to_string();
     let running = containers.iter().filter(|view| view.state.is_running());
     let attached = running.filter_map(|view| {
@@ -89,8 +89,8 @@ pub fn network_services(
     services: &[ServiceView],
     tasks: &[Task],
     nodes: &[NodeView],
-) -> SortedMap<String, types::NetworkService> {
-    let hosts: SortedMap<NodeId, &Node> = nodes.iter().map(|view| (view.node.id, &view.node)).collect();
+) -> BTreeMap<String, types::NetworkService> {
+    let hosts: BTreeMap<NodeId, &Node> = nodes.iter().map(|view| (view.node.id, &view.node)).collect();
     let entries = services.iter().filter(|view| is_on(view, network, tasks)).map(|view| {
         let service = &view.service;
         let vip = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network.id);
@@ -150,7 +150,7 @@ fn network_task(
     view: &ServiceView,
     task: &Task,
     network: NetworkId,
-    hosts: &SortedMap<NodeId, &Node>,
+    hosts: &BTreeMap<NodeId, &Node>,
 ) -> Option<types::NetworkServiceTask> {
     let is_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
     let address = attachment(task, network).filter(|_| is_started)?;
@@ -258,7 +258,7 @@ mod tests {
             node_address: None,
             tunnel_keys: Vec::new(),
             keeps_tunnel: false,
-            standalone_names: SortedMap::new(),
+            standalone_names: BTreeMap::new(),
         };
         let endpoints = std::sync::Arc::new(endpoints);
         assignments.peers.insert((network().id, other), endpoints.clone());

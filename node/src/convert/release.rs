@@ -1,10 +1,10 @@
 //! Converts stack revisions, and compares the specs in them field by field.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
 use shoal_api::types::{self, FieldChange, OneOffSpec, ReleaseOptions};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     DEPENDS_ON, EntryStage, GivenParts, HomeView, OneOff, ReleasePolicy, RevisionEntry, RevisionOrigin, RevisionState,
     RevisionView, ServiceSpec,
@@ -104,14 +104,10 @@ pub fn api_home(view: HomeView) -> types::Home {
 }
 
 /// A new service is compared with the defaults.
-fn changes(
-    before: Option<&ServiceSpec>,
-    after: &ServiceSpec,
-    networks: &SortedMap<String, String>,
-) -> Vec<FieldChange> {
+fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMap<String, String>) -> Vec<FieldChange> {
     let old = fields(before.cloned().unwrap_or_default(), networks);
     let new = fields(after.clone(), networks);
-    let names: SortedSet<&String> = new.keys().chain(before.iter().flat_map(|_| old.keys())).collect();
+    let names: BTreeSet<&String> = new.keys().chain(before.iter().flat_map(|_| old.keys())).collect();
     let change = |field: &String| {
         // The options of log and volume drivers hold tokens and passwords.
         let is_hidden = field.starts_with("Env.") || field.contains(".Options.") || field == CREDENTIALS;
@@ -127,24 +123,24 @@ fn changes(
 
 /// Returns the names of the fields in which two specs differ.
 pub(crate) fn changed_service_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    changes(Some(before), after, &SortedMap::new()).into_iter().map(|change| change.field).collect()
+    changes(Some(before), after, &BTreeMap::new()).into_iter().map(|change| change.field).collect()
 }
 
 /// Like [`changed_service_fields`], for any other spec.
 pub(crate) fn changed_fields<T: serde::Serialize>(before: &T, after: &T) -> Vec<String> {
     let [old, new] = [before, after].map(|spec| {
-        let mut fields = SortedMap::new();
+        let mut fields = BTreeMap::new();
         flatten("", serde_json::to_value(spec).unwrap_or_default(), &mut fields);
         fields
     });
-    let names: SortedSet<&String> = old.keys().chain(new.keys()).collect();
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     names.into_iter().filter(|name| old.get(*name) != new.get(*name)).cloned().collect()
 }
 
 const CREDENTIALS: &str = "RegistryAuth";
 
-fn fields(mut spec: ServiceSpec, networks: &SortedMap<String, String>) -> SortedMap<String, String> {
-    let mut fields = SortedMap::new();
+fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut fields = BTreeMap::new();
     spec.name.clear();
     spec.given_parts = GivenParts::default();
     let container = &mut spec.task.container;
@@ -168,7 +164,7 @@ fn fields(mut spec: ServiceSpec, networks: &SortedMap<String, String>) -> Sorted
 }
 
 /// Names each value by its path in the API's spec, without the levels that only group fields.
-fn flatten(path: &str, value: Value, fields: &mut SortedMap<String, String>) {
+fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
     let is_duration =
         ["Delay", "Monitor", "Window", "Period", "Interval", "Timeout"].iter().any(|end| path.ends_with(end));
     let text = match value {

@@ -1,9 +1,10 @@
 //! Describes HTTP routes, their certificates, their traffic and the floating addresses in the API's types.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{
     self, AccessLogEntry, NodeTraffic, RouteCertificate, RouteList, RoutePause, RouteTask, RouteTraffic,
 };
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_engine::events::now;
 use shoal_manager::routes::{Leaf, certificate_status, check_serving_nodes, settings, sign_in_service};
 use shoal_manager::{Tables, route_backends};
@@ -51,7 +52,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
     let mut list =
         RouteList { http_port, https_port, latency_bounds: LATENCY_BOUNDS_MS.into(), ..RouteList::default() };
     let selected = matching_route(tables, host, path);
-    let mut certificates = Certificates { tables, parsed: SortedMap::new() };
+    let mut certificates = Certificates { tables, parsed: BTreeMap::new() };
     let mut needs_new_nodes = false;
     for (service, spec) in tables.routed_services() {
         let routes: Vec<&Route> =
@@ -102,8 +103,8 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         list.warnings.extend(check_serving_nodes(tables, "newer route options or a pause").err());
     }
     list.warnings.extend(tables.cluster().into_iter().flat_map(|cluster| ignored_route_defaults(cluster)));
-    list.routes.indirect_sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
-    list.tasks.indirect_sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
+    list.routes.sort_by(|a, b| (&a.host, &a.url).cmp(&(&b.host, &b.url)));
+    list.tasks.sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));
     list
 }
 
@@ -128,7 +129,7 @@ fn matching_route<'a>(tables: &'a Tables, host: &str, path: &str) -> Option<&'a 
 struct Certificates<'a> {
     tables: &'a Tables,
     /// Many hosts can share a secret, and checking its key is slow.
-    parsed: SortedMap<SecretOrConfigId, Result<Leaf, String>>,
+    parsed: BTreeMap<SecretOrConfigId, Result<Leaf, String>>,
 }
 
 impl Certificates<'_> {

@@ -1,11 +1,10 @@
 //! Converts services, including their published ports and update settings.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::mem::discriminant;
 use std::net::IpAddr;
 
 use shoal_api::{fields, types};
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     Cidr, CronStatus, Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, Network, NetworkId, PortConfig,
     PortProtocol, PublishMode, Service, ServiceMode, ServiceSpec, ServiceView, UpdateConfig, UpdateOrder, UpdateState,
@@ -176,7 +175,7 @@ pub fn service(
     view: ServiceView,
     with_status: bool,
     defaults: Defaults,
-    networks: &SortedMap<NetworkId, Network>,
+    networks: &BTreeMap<NetworkId, Network>,
 ) -> types::Service {
     let mut service = view.service;
     // Clients wait until as many tasks run as the spec says.
@@ -220,7 +219,7 @@ pub fn service(
 /// Gives a service that has ingress ports but no virtual IP an entry on the ingress network. Service discovery, such as
 /// that of Prometheus, connects to each virtual IP at the published port. Shoal has no virtual IPs on that network, but
 /// the routing mesh answers at any node's `address`.
-pub fn add_mesh_address(service: &mut types::Service, networks: &SortedMap<NetworkId, Network>, address: IpAddr) {
+pub fn add_mesh_address(service: &mut types::Service, networks: &BTreeMap<NetworkId, Network>, address: IpAddr) {
     let endpoint = &mut service.endpoint;
     let is_published = endpoint.ports.iter().any(|port| port.publish_mode == types::PublishMode::Ingress);
     if is_published
@@ -294,7 +293,7 @@ fn api_endpoint_spec(spec: EndpointSpec) -> types::EndpointSpec {
     }
 }
 
-fn api_endpoint(endpoint: Endpoint, networks: &SortedMap<NetworkId, Network>) -> types::Endpoint {
+fn api_endpoint(endpoint: Endpoint, networks: &BTreeMap<NetworkId, Network>) -> types::Endpoint {
     let api_ips = |ip: VirtualIp| {
         let ipv6 =
             networks.get(&ip.network).and_then(|network| Cidr::paired_ipv6(ip.address.address, network.subnets()));

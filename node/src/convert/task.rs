@@ -1,7 +1,8 @@
 //! Converts tasks to their API form.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types;
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Network, NetworkId, Task, TaskId, TaskState, TaskStatus, container_id};
 
 use super::generic_resource::api_generic_resources;
@@ -12,7 +13,7 @@ use super::validation::{meta, timestamp, version};
 
 /// Converts a task to its API form. `networks` provides the details of its attachments.
 #[must_use]
-pub fn task(task: Task, networks: &SortedMap<NetworkId, Network>) -> types::Task {
+pub fn task(task: Task, networks: &BTreeMap<NetworkId, Network>) -> types::Task {
     let api_meta = meta(task.meta);
     let attachments = task.attachments.iter().filter_map(|attachment| {
         let network = networks.get(&attachment.network)?;
@@ -93,6 +94,6 @@ mod tests {
         let mut running = testing::task(TaskState::Running);
         running.status.container_id = Some("db".to_owned());
         let expected = container_id(running.id);
-        assert_eq!(task(running, &SortedMap::new()).status.container_status.unwrap().container_id, expected);
+        assert_eq!(task(running, &BTreeMap::new()).status.container_status.unwrap().container_id, expected);
     }
 }

@@ -1,9 +1,10 @@
 //! Converts container resource usage to its API form.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::{
     BlkioEntry, BlkioStats, ContainerStats, CpuStats, CpuUsage, InterfaceStats, MemoryStats, PidsStats, ThrottlingData,
 };
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerRecord, InterfaceCounters, StatsSample};
 
 use super::validation::timestamp;
@@ -54,7 +55,7 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
     }
 }
 
-fn interfaces(counters: SortedMap<String, InterfaceCounters>) -> SortedMap<String, InterfaceStats> {
+fn interfaces(counters: BTreeMap<String, InterfaceCounters>) -> BTreeMap<String, InterfaceStats> {
     let convert = |InterfaceCounters { received, sent }| InterfaceStats {
         rx_bytes: received.bytes,
         rx_packets: received.packets,

@@ -1,11 +1,11 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use shoal_api::types::{DoctorCheck, Filters, Node, NodeState, NodeStatus, Protection};
 use shoal_api::{ProtectionBackend, RouteBackend, SwarmBackend, UserBackend};
-use shoal_collections::SortedSet;
 use tokio::net::TcpStream;
 
 use super::{FREE_SPACE, error, ok, warning};
@@ -69,7 +69,7 @@ impl SwarmDoctor {
     async fn route_problems(&self) -> Vec<DoctorCheck> {
         let list = self.routes.routes("", "", true).await.unwrap_or_default();
         let mut checks = Vec::new();
-        let mut hosts = SortedSet::new();
+        let mut hosts = BTreeSet::new();
         for route in list.routes {
             let fix = format!("run 'shoal explain {}'", route.url);
             if !route.problem.is_empty() {

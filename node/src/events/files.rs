@@ -6,6 +6,7 @@
 //!
 //! Invariant: the files of a move's source are removed last and at once. As long as they exist, they are the history.
 
+use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -13,7 +14,6 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use shoal_api::types::EventMessage;
-use shoal_collections::SortedMap;
 
 use crate::archive::{Archive, History};
 use crate::convert::TASK_EVENT;
@@ -46,7 +46,7 @@ pub(super) struct EventFiles {
     open: [Option<Archive>; 3],
     /// Days since the Unix epoch, and each service's task events on that day.
     day: i64,
-    task_events: SortedMap<String, u32>,
+    task_events: BTreeMap<String, u32>,
 }
 
 impl EventFiles {
@@ -75,7 +75,7 @@ impl EventFiles {
         if !directory.exists() {
             remove(root);
         }
-        Self { directory, file_bytes, open: Default::default(), day: 0, task_events: SortedMap::new() }
+        Self { directory, file_bytes, open: Default::default(), day: 0, task_events: BTreeMap::new() }
     }
 
     /// Copies the other history, if it exists. Returns false if that fails.

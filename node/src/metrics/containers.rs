@@ -4,12 +4,12 @@
 mod labels;
 mod service_traffic;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use shoal_collections::SortedMap;
 use shoal_engine::events::now;
 use shoal_engine::{ContainerError, ContainerUsage, Engine, HostCpu, HostMemory, InterfaceCounters, host_interfaces};
 use shoal_proto::model::Timestamp;
@@ -51,7 +51,7 @@ fn logged<T>(outcome: Result<T, impl fmt::Display>) -> Option<T> {
 struct Host {
     cpus: u32,
     memory: u64,
-    interfaces: SortedMap<String, InterfaceCounters>,
+    interfaces: BTreeMap<String, InterfaceCounters>,
 }
 
 impl Host {

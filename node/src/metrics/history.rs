@@ -5,9 +5,9 @@
 //! leader, which serves them: a manager that leads again would otherwise report those of the leaders in between a second
 //! time. Nothing is stored, and a manager that restarts begins again.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::SortedMap;
 use shoal_manager::problems::{is_restarted, last_run};
 use shoal_manager::{Change, ChangeSet, Difference, ManagerHandle};
 use shoal_proto::model::{RunEnd, RunOutcome, Service, ServiceId, Task, TaskState, Timestamp};
@@ -38,7 +38,7 @@ impl ServiceHistory {
 
 /// The histories of the swarm's services. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct History(Arc<Mutex<SortedMap<ServiceId, ServiceHistory>>>);
+pub(super) struct History(Arc<Mutex<BTreeMap<ServiceId, ServiceHistory>>>);
 
 impl History {
     pub(super) fn of(&self, service: ServiceId) -> ServiceHistory {
@@ -70,7 +70,7 @@ impl History {
     fn apply(&self, set: &ChangeSet, since: Option<Timestamp>) {
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A snapshot lists every service that still exists.
-        let mut previous = if set.resynced { std::mem::take(&mut *services) } else { SortedMap::new() };
+        let mut previous = if set.resynced { std::mem::take(&mut *services) } else { BTreeMap::new() };
         for change in &set.changes {
             match change {
                 Change::Service(Difference { before, after: Some(after) }) => {

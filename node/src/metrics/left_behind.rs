@@ -1,10 +1,10 @@
 //! Converts the copies of volumes that tasks have left behind to series. Only the leader serves them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use shoal_collections::SortedSet;
 use shoal_proto::model::VolumeRecord;
 
 use super::family::Family;
@@ -14,7 +14,7 @@ const LEFT_BEHIND: Family =
 
 /// The service, volume, host name and node ID of each copy. The slots that share a copy have one series.
 #[derive(Debug, Clone)]
-pub(super) struct LeftBehindSeries(SortedSet<[String; 4]>);
+pub(super) struct LeftBehindSeries(BTreeSet<[String; 4]>);
 
 impl LeftBehindSeries {
     pub(super) fn new<'a>(records: impl Iterator<Item = &'a VolumeRecord>) -> Self {

@@ -3,11 +3,11 @@
 //! A scrape returns the last result and, if that is stale, starts one new analysis in the background. It runs on a
 //! snapshot and on its own thread, so it neither delays the leader nor uses one of the leader's dry runs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use shoal_collections::SortedMap;
 use shoal_manager::LeaderSnapshot;
 use shoal_proto::model::{NodeId, ServiceId, Survival};
 
@@ -19,9 +19,9 @@ use crate::swarm::now;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeLoss {
     /// Whether the service keeps its tasks, whichever node is lost.
-    pub(super) services: SortedMap<ServiceId, bool>,
+    pub(super) services: BTreeMap<ServiceId, bool>,
     /// Whether all services keep their tasks and data, and the managers their quorum, if this node is lost.
-    pub(super) nodes: SortedMap<NodeId, bool>,
+    pub(super) nodes: BTreeMap<NodeId, bool>,
 }
 
 impl NodeLoss {

@@ -1,11 +1,11 @@
 //! The series of HTTP routes: each node serves its own traffic, and the leader the state of routes and certificates.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use shoal_api::types::Route;
-use shoal_collections::SortedMap;
 use shoal_proxy::LATENCY_BOUNDS_MS;
 use shoal_proxy::control::Reply;
 
@@ -64,7 +64,7 @@ impl Collector for RouteSeries {
                 .iter()
                 .map(|route| ([("service", route.service.as_str()), ("route", &route.url)], route.ready_tasks as i64)),
         )?;
-        let hosts: SortedMap<_, _> = self
+        let hosts: BTreeMap<_, _> = self
             .0
             .iter()
             .filter_map(|route| Some(([("host", route.host.as_str())], route.certificate.as_ref()?)))

@@ -1,10 +1,10 @@
 //! Converts the swarm's services to series. Only the leader serves them, so that sums count each service once.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
-use shoal_collections::SortedMap;
 use shoal_manager::watch_interval;
 use shoal_proto::model::{RunOutcome, ServiceId, ServiceMode, ServiceStatus, ServiceView, Task, UpdateState};
 
@@ -34,7 +34,7 @@ const WATCH_FAILED: Family =
 
 /// The series of all services.
 #[derive(Debug)]
-pub(super) struct ServiceSeries(SortedMap<ServiceId, Sample>);
+pub(super) struct ServiceSeries(BTreeMap<ServiceId, Sample>);
 
 #[derive(Debug)]
 struct Sample {
@@ -42,7 +42,7 @@ struct Sample {
     stack: String,
     mode: ServiceMode,
     status: ServiceStatus,
-    pending: SortedMap<&'static str, u64>,
+    pending: BTreeMap<&'static str, u64>,
     update: Option<UpdateState>,
     restarts: u64,
     survives: Option<bool>,
@@ -70,7 +70,7 @@ impl ServiceSeries {
                 stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
                 mode: service.spec.mode.clone(),
                 status: *status,
-                pending: SortedMap::new(),
+                pending: BTreeMap::new(),
                 update: service.update_status.as_ref().map(|update| update.state),
                 restarts: history.restarts,
                 survives: node_loss.services.get(&service.id).copied(),
@@ -83,7 +83,7 @@ impl ServiceSeries {
             };
             (service.id, sample)
         };
-        let mut samples: SortedMap<ServiceId, Sample> = services.iter().map(sample).collect();
+        let mut samples: BTreeMap<ServiceId, Sample> = services.iter().map(sample).collect();
         for task in pending_tasks {
             if let (Some(sample), Some(reason)) = (samples.get_mut(&task.service), pending::reason(task)) {
                 *sample.pending.entry(reason).or_default() += 1;

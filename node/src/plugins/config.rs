@@ -3,7 +3,6 @@
 use std::path::{Component, Path};
 
 use shoal_api::types::{PluginConfig, PluginPrivilege, decode};
-use shoal_collections::IndirectSort;
 use shoal_plugin::Capability;
 
 use super::error::ManagedPluginError as Error;
@@ -88,8 +87,8 @@ pub(crate) fn privileges(config: &PluginConfig) -> Vec<PluginPrivilege> {
 pub(crate) fn check_granted(config: &PluginConfig, granted: &[PluginPrivilege]) -> Result<(), Error> {
     let normalize = |privileges: &[PluginPrivilege]| {
         let mut pairs: Vec<_> = privileges.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
-        pairs.iter_mut().for_each(|(_, values)| values.indirect_sort());
-        pairs.indirect_sort();
+        pairs.iter_mut().for_each(|(_, values)| values.sort());
+        pairs.sort();
         pairs
     };
     let required = normalize(&privileges(config));

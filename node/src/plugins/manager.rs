@@ -3,6 +3,7 @@
 //! Each plugin has a lock, which is held while it changes. Reads never wait for one. Lookups do not block; all other
 //! methods do.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +11,6 @@ use std::thread;
 use std::time::Duration;
 
 use shoal_api::types::PluginConfig;
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_fs::chain;
 use shoal_image::{Reference, StagedPlugin};
 use shoal_plugin::Plugins;
@@ -40,7 +40,7 @@ struct Inner {
     registry: Plugins,
     keeper: Keeper,
     /// By ID.
-    slots: Mutex<SortedMap<String, Slot>>,
+    slots: Mutex<BTreeMap<String, Slot>>,
     /// Held while a plugin is added, so that names stay unique.
     adding: Mutex<()>,
     is_shutting_down: AtomicBool,
@@ -87,7 +87,7 @@ impl ManagedPlugins {
     /// Returns all plugins, sorted by name.
     pub(crate) fn list(&self) -> Vec<Installed> {
         let mut plugins: Vec<Installed> = lock(&self.0.slots).values().map(|slot| slot.plugin.clone()).collect();
-        plugins.indirect_sort_by(|left, right| left.name().cmp(right.name()));
+        plugins.sort_by(|left, right| left.name().cmp(right.name()));
         plugins
     }
 
@@ -145,8 +145,8 @@ impl ManagedPlugins {
             require_disabled(plugin, Error::UpgradeEnabled)?;
             process::stop(&self.0.keeper, plugin)?;
             let is_kept = |name: &str| settings::survives_upgrade(&plugin.config, &config, name);
-            let dropped = plugin.record.settings.extract(|name, _| !is_kept(name));
-            let dropped = dropped.into_iter().map(|(name, _)| name).collect();
+            let dropped = plugin.record.settings.extract_if(.., |name, _| !is_kept(name));
+            let dropped = dropped.map(|(name, _)| name).collect();
             (plugin.config, plugin.record.reference) = (config, reference.to_owned());
             plugin.save_with(content)?;
             self.publish(plugin);

@@ -1,14 +1,14 @@
 //! The values of `plugin set`. Only user-set values are stored, so an upgrade applies the new defaults. No I/O.
 
+use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use shoal_api::types::{PluginConfig, PluginSettings};
-use shoal_collections::SortedMap;
 
 use super::error::ManagedPluginError as Error;
 
 /// The user's values, by the name of the setting.
-pub(super) type Overrides = SortedMap<String, String>;
+pub(super) type Overrides = BTreeMap<String, String>;
 
 /// A setting, with its index in the configuration.
 #[derive(Debug, Clone, Copy)]

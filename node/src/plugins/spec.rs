@@ -3,10 +3,10 @@
 //! As in Docker, a plugin runs as root with a writable root file system, the host's cgroup namespace, and neither
 //! seccomp nor AppArmor. The only I/O is the lookup of its devices and bind sources.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{PluginConfig, PluginMount};
-use shoal_collections::SortedMap;
 use shoal_runtime::capability::Capabilities;
 use shoal_runtime::defaults;
 use shoal_runtime::seccomp::SeccompProfile;
@@ -47,7 +47,7 @@ pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error>
     }
     spec.resources.device_rules = spec.devices.iter().map(|node| node.rule(DeviceAccess::ALL)).collect();
     spec.resources.device_rules.extend(config.linux.allow_all_devices.then_some(DeviceRule::ALL));
-    let (path, attributes) = (plugin.log(), SortedMap::new());
+    let (path, attributes) = (plugin.log(), BTreeMap::new());
     spec.log = Some(LogSpec { path, max_size: Some(PLUGIN_LOG_BYTES), max_files: 2, attributes });
     Ok(spec)
 }
@@ -59,7 +59,7 @@ pub(super) fn linux_capabilities(config: &PluginConfig) -> Result<Capabilities, 
 
 /// Returns the mounts. Of two with the same target, the later one here applies.
 fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Error> {
-    let mut all = SortedMap::<PathBuf, MountKind>::new();
+    let mut all = BTreeMap::<PathBuf, MountKind>::new();
     if !plugin.config.network.kind.is_empty() {
         let files = ["/etc/hosts", "/etc/resolv.conf"].into_iter().filter(|file| Path::new(file).exists());
         all.extend(files.map(|file| (file.into(), MountKind::Bind(BindMount::new(file, true)))));

@@ -2,6 +2,7 @@
 //! so does a `null` value. As in dockerd, the last value of a repeated key wins. Errors and warnings name the line, and
 //! never quote a value that may be a proxy's password.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -9,7 +10,6 @@ use std::path::Path;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
-use shoal_collections::{IndirectSort, SortedMap};
 
 use super::error::FileError;
 use super::flags::{FLAGS, Kind};
@@ -123,7 +123,7 @@ impl<'a> Document<'a> {
             return items.into_iter().try_for_each(|item| self.find_repeated_keys(item));
         }
         if raw.get().starts_with('{') {
-            let mut seen = SortedMap::new();
+            let mut seen = BTreeMap::new();
             for (key, value) in self.parse::<Members<'_>>(raw.get())?.0 {
                 if let Some(earlier) = seen.insert(key.clone(), value)
                     && self.contents.warnings.len() < VALIDATION_ERRORS_MAX
@@ -163,8 +163,8 @@ struct Members<'a>(Vec<(String, &'a RawValue)>);
 impl<'a> Members<'a> {
     /// Returns the last occurrence of each key, in the order of the file.
     fn without_repeats(self) -> Vec<(String, &'a RawValue)> {
-        let mut members = Vec::from_iter(SortedMap::from_iter(self.0));
-        members.indirect_sort_by_key(|(_, raw)| raw.get().as_ptr().addr());
+        let mut members = Vec::from_iter(BTreeMap::from_iter(self.0));
+        members.sort_by_key(|(_, raw)| raw.get().as_ptr().addr());
         members
     }
 }

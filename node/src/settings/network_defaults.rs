@@ -2,8 +2,9 @@
 //!
 //! An option that Shoal does not support is ignored with a warning, unless it would restrict or encrypt traffic.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::NetworkCreateRequest;
-use shoal_collections::SortedMap;
 use shoal_network::supports_option;
 use shoal_proto::model::{Labels, LocalDriver};
 
@@ -18,7 +19,7 @@ const PROTECTIVE: [&str; 5] = ["enable_icc", "host_binding_ip", "inhibit_ipv4", 
 
 /// The default options, by driver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NetworkDefaults(SortedMap<String, Labels>);
+pub struct NetworkDefaults(BTreeMap<String, Labels>);
 
 impl NetworkDefaults {
     pub(super) fn parse(values: &Values, warnings: &mut Vec<String>) -> Result<Self, SettingsError> {

@@ -1,13 +1,13 @@
 //! Raw setting values by flag name, as given on the command line or in the configuration file.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::error::SettingsError;
 use super::flags::FLAGS;
 
 /// The values given for each flag, in order.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct Values(SortedMap<&'static str, Given>);
+pub(super) struct Values(BTreeMap<&'static str, Given>);
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Given {

@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 
-use shoal_collections::IndirectSort;
 use shoal_manager::ManagerHandle;
 use shoal_proto::model::Role;
 use shoal_spawn::boxed;
@@ -69,7 +68,7 @@ impl SwarmNode {
         }
         let known = member.state.managers.iter().filter_map(|manager| manager.rsplit_once(':')?.1.parse().ok());
         let mut ports: Vec<u16> = known.chain([member.state.listen.port()]).collect();
-        ports.indirect_sort();
+        ports.sort();
         ports.dedup();
         let holder = member.identity.current().holder;
         let requester = discovery::Requester { cluster: holder.cluster, node: holder.node };

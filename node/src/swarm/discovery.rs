@@ -13,7 +13,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use futures_util::future::join_all;
 use nix::net::if_::if_nametoindex;
-use shoal_collections::IndirectSort;
 use shoal_manager::ManagerHandle;
 use shoal_proto::model::{ClusterId, NodeId};
 use shoal_spawn::boxed;
@@ -88,7 +87,7 @@ pub(super) async fn discover(requester: Requester, ports: &[u16], host: &[Interf
     let is_local = |found: &SocketAddr| host.iter().any(|one| one.address == found.ip());
     let mut found: Vec<SocketAddr> =
         join_all(searches).await.into_iter().flatten().filter(|one| !is_local(one)).collect();
-    found.indirect_sort();
+    found.sort();
     found.dedup();
     found.truncate(DISCOVERED_MANAGERS_MAX);
     found

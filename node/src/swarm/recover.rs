@@ -116,7 +116,7 @@ fn recovered_state(
 #[cfg(test)]
 mod tests {
 
-    use shoal_collections::SortedMap;
+    use std::collections::BTreeMap;
 
     use super::*;
 
@@ -126,7 +126,7 @@ mod tests {
             advertise: "10.0.0.1:2400".parse().unwrap(),
             data_path: "10.0.0.1".parse().unwrap(),
             managers: vec!["10.0.0.1:2400".to_owned(), "10.0.0.2:2377".to_owned()],
-            interfaces: SortedMap::new(),
+            interfaces: BTreeMap::new(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The swarm state that a node persists across restarts, in `<data-root>/swarm/state.json`. The file is replaced
 //! atomically.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -8,7 +9,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_fs::{Durability, finish_removal, remove_directory, write_atomic};
 
 use super::address::{self, AddressError, AddressFlags, InterfaceAddress};
@@ -26,7 +26,7 @@ pub struct SwarmState {
     pub managers: Vec<String>,
     /// The host interface on which each of the addresses above was last seen.
     #[serde(default)]
-    pub interfaces: SortedMap<IpAddr, String>,
+    pub interfaces: BTreeMap<IpAddr, String>,
 }
 
 impl SwarmState {
@@ -43,7 +43,7 @@ impl SwarmState {
         let advertise = address::advertise(&flags.advertise, advertise_default, listen, host)?;
         let data_path = address::data_path(&flags.data_path, advertise, host)?;
         let listen = address::reachable(listen, advertise);
-        let state = Self { listen, advertise, data_path, managers: Vec::new(), interfaces: SortedMap::new() };
+        let state = Self { listen, advertise, data_path, managers: Vec::new(), interfaces: BTreeMap::new() };
         Ok(state.with_host_addresses(host))
     }
 
@@ -161,7 +161,7 @@ mod tests {
             advertise: "10.0.0.1:2377".parse().unwrap(),
             data_path: "10.0.0.1".parse().unwrap(),
             managers: vec!["10.0.0.1:2377".to_owned()],
-            interfaces: SortedMap::new(),
+            interfaces: BTreeMap::new(),
         };
         file.store(&state).unwrap();
         assert_eq!(file.load().unwrap(), Some(state));

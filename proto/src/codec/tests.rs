@@ -1,10 +1,10 @@
 //! Checks the decoder against `rmp_serde`, which writes the data and which earlier releases read it with.
 
+use std::collections::BTreeMap;
 use std::{net::IpAddr, time::Duration};
 
 use proptest::{prelude::*, test_runner::RngSeed};
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{decode, encode};
 use crate::model::SensitiveBytes;
@@ -22,7 +22,7 @@ enum Value {
     Bytes(SensitiveBytes, Vec<u8>),
     Standard(IpAddr, Duration),
     List(Vec<Value>),
-    Map(SortedMap<String, Value>),
+    Map(BTreeMap<String, Value>),
 }
 
 fn values() -> impl Strategy<Value = Value> {
@@ -44,7 +44,7 @@ fn values() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(3, 40, 20, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..20).prop_map(Value::List),
-            prop::collection::btree_map("[a-z]{0,4}", inner, 0..20).prop_map(SortedMap::from_iter).prop_map(Value::Map),
+            prop::collection::btree_map("[a-z]{0,4}", inner, 0..20).prop_map(BTreeMap::from_iter).prop_map(Value::Map),
         ]
     })
 }
@@ -65,7 +65,7 @@ proptest! {
         struct Old {
             known: Value,
         }
-        let bytes = encode(&SortedMap::from([("added", &value), ("known", &value)])).unwrap();
+        let bytes = encode(&BTreeMap::from([("added", &value), ("known", &value)])).unwrap();
         prop_assert_eq!(decode::<Old>(&bytes).unwrap().known, value);
     }
 

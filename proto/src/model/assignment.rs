@@ -1,13 +1,13 @@
 //! The assignments that the leader sends to a worker (a full set, then diffs), and the task reports that the worker
 //! sends back.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::{
     AttachmentId, Cidr, DataJobAssignment, DataJobId, EndpointDigest, FloatingRole, IpamConfig, Listening,
@@ -25,30 +25,30 @@ pub struct Revision(pub u64);
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssignmentSet {
-    pub tasks: SortedMap<TaskId, Arc<TaskAssignment>>,
+    pub tasks: BTreeMap<TaskId, Arc<TaskAssignment>>,
     /// The networks needed by the worker's tasks and published ports.
-    pub networks: SortedMap<NetworkId, NetworkAssignment>,
+    pub networks: BTreeMap<NetworkId, NetworkAssignment>,
     /// The endpoints of other nodes on those networks, by network and node. Excludes this worker.
     pub peers: PeerTable,
     /// Services with published ports, and their backends.
-    pub services: SortedMap<ServiceId, Arc<ServiceEndpoints>>,
+    pub services: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     /// Service discovery records for the networks in `networks`.
     #[serde(rename = "names")]
-    pub discovery: SortedMap<(NetworkId, ServiceId), Arc<NetworkService>>,
+    pub discovery: BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>>,
     /// Tasks on this worker to which no node sends new connections any more, so they can be stopped.
-    pub drained: SortedMap<TaskId, Drained>,
+    pub drained: BTreeMap<TaskId, Drained>,
     /// The managers' copy of the overlay attachments of this worker's standalone containers.
     #[serde(rename = "guests")]
-    pub attachments: SortedMap<AttachmentId, StandaloneAttachment>,
+    pub attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
     /// Names of the networks that standalone containers may join.
-    pub attachable: SortedMap<NetworkId, String>,
+    pub attachable: BTreeMap<NetworkId, String>,
     /// The pinned references of the images of which this worker keeps a spare copy. They come from
     /// [`ImagePlan::keep`](super::ImagePlan::keep), and diffs leave them unchanged.
-    #[serde(skip_serializing_if = "SortedSet::is_empty")]
-    pub kept_images: SortedSet<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept_images: BTreeSet<String>,
     /// The volumes on this worker that services have written or mount, by name.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub local_volumes: SortedMap<String, RecordedVolume>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub local_volumes: BTreeMap<String, RecordedVolume>,
 }
 
 /// Every node has acknowledged that the task is out of load balancing.
@@ -102,7 +102,7 @@ impl TaskAssignment {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteCheck {
     /// The ports of the service's current routes.
-    pub ports: SortedSet<u16>,
+    pub ports: BTreeSet<u16>,
     /// The task fails if one stays closed for this long. `None` waits without a limit.
     pub limit: Option<Duration>,
     /// The process that has been reported as ready, and so stays ready across a restart of the daemon.
@@ -196,7 +196,7 @@ pub struct PeerEndpoints {
     /// DNS names of the host's standalone containers, by address.
     #[serde(default)]
     #[serde(rename = "guests")]
-    pub standalone_names: SortedMap<IpAddr, Vec<String>>,
+    pub standalone_names: BTreeMap<IpAddr, Vec<String>>,
 }
 
 /// Leaves out `keeps_tunnel`, because nodes before format version 15 must compute the same [`EndpointDigest`].
@@ -214,7 +214,7 @@ pub struct ServiceEndpoints {
     /// Ingress-mode ports, with all port numbers allocated. In a diff, an empty list means that they are unchanged.
     pub ports: Vec<PortConfig>,
     /// Running tasks.
-    pub backends: SortedMap<TaskId, ServiceBackend>,
+    pub backends: BTreeMap<TaskId, ServiceBackend>,
 }
 
 /// A running task that serves a service's published ports.
@@ -233,13 +233,13 @@ pub struct ServiceBackend {
 #[serde(default)]
 pub struct ServiceSet {
     /// Services with published ports.
-    pub published: SortedMap<ServiceId, Arc<ServiceEndpoints>>,
+    pub published: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     /// Service discovery records for this host's networks.
     #[serde(rename = "names")]
-    pub discovery: SortedMap<(NetworkId, ServiceId), Arc<NetworkService>>,
+    pub discovery: BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>>,
     /// DNS names of the standalone containers on those networks.
     #[serde(rename = "guests")]
-    pub standalone_names: SortedMap<(NetworkId, IpAddr), Vec<String>>,
+    pub standalone_names: BTreeMap<(NetworkId, IpAddr), Vec<String>>,
     /// `None` until a manager has sent them. A proxy that is running keeps what it has until then.
     #[serde(skip)]
     pub routes: Option<RouteTable>,
@@ -264,10 +264,10 @@ pub struct NetworkService {
     /// The virtual IP that the names resolve to. `None` means that they resolve to the task addresses.
     pub vip: Option<IpAddr>,
     /// Running tasks.
-    pub tasks: SortedMap<TaskId, NetworkTask>,
+    pub tasks: BTreeMap<TaskId, NetworkTask>,
     /// Tasks that are not running or not healthy yet. Their own names resolve, but they get no load-balanced traffic.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub starting: SortedMap<TaskId, NetworkTask>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub starting: BTreeMap<TaskId, NetworkTask>,
     /// As in Compose, the names resolve to the addresses of `tasks`. They resolve to `vip` only while there are none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resolves_to_tasks: bool,
@@ -318,37 +318,37 @@ pub struct AssignmentDiff {
     pub base: Revision,
     /// The revision after applying this diff.
     pub result: Revision,
-    pub tasks: SortedMap<TaskId, Option<Arc<TaskAssignment>>>,
-    pub networks: SortedMap<NetworkId, Option<NetworkAssignment>>,
-    pub peers: SortedMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
-    pub services: SortedMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
+    pub tasks: BTreeMap<TaskId, Option<Arc<TaskAssignment>>>,
+    pub networks: BTreeMap<NetworkId, Option<NetworkAssignment>>,
+    pub peers: BTreeMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
+    pub services: BTreeMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
     #[serde(rename = "names")]
-    pub discovery: SortedMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
-    pub drained: SortedMap<TaskId, Option<Drained>>,
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub local_volumes: SortedMap<String, Option<RecordedVolume>>,
+    pub discovery: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
+    pub drained: BTreeMap<TaskId, Option<Drained>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub local_volumes: BTreeMap<String, Option<RecordedVolume>>,
     /// Changes that concern standalone containers.
     #[serde(rename = "guests")]
     pub attachments: Box<AttachmentDiff>,
     /// Secrets and configs referenced by tasks. They are not part of [`AssignmentSet`], so the caller must take them
     /// out before applying the diff.
     #[serde(rename = "payloads")]
-    pub secrets_and_configs: SortedMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
+    pub secrets_and_configs: BTreeMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
     /// Cluster volumes. They contain secrets, so they are not part of [`AssignmentSet`] either.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub volumes: SortedMap<VolumeId, Option<Arc<VolumeAssignment>>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<VolumeId, Option<Arc<VolumeAssignment>>>,
     /// The moves that wait for this node. They are not part of [`AssignmentSet`], because a node must not act on a saved
     /// phase.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub moves: SortedMap<MoveId, Option<Arc<MoveAssignment>>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>,
     /// Like moves, they are not saved.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub data_jobs: SortedMap<DataJobId, Option<Arc<DataJobAssignment>>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub data_jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>,
     /// They are not saved either: after a reboot, another node may hold the address.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub floating: SortedMap<IpAddr, Option<FloatingRole>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub floating: BTreeMap<IpAddr, Option<FloatingRole>>,
     /// They contain private keys, so they are not part of [`AssignmentSet`] either.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub routes: RouteDiff,
     /// The Raft log index that the resulting set reflects.
     pub index: u64,
@@ -362,8 +362,8 @@ pub struct AssignmentDiff {
 #[serde(default)]
 pub struct AttachmentDiff {
     #[serde(rename = "placed")]
-    pub allocated: SortedMap<AttachmentId, Option<StandaloneAttachment>>,
-    pub attachable: SortedMap<NetworkId, Option<String>>,
+    pub allocated: BTreeMap<AttachmentId, Option<StandaloneAttachment>>,
+    pub attachable: BTreeMap<NetworkId, Option<String>>,
 }
 
 impl AssignmentDiff {
@@ -452,12 +452,12 @@ impl AssignmentSet {
                 allocated: map_difference(&self.attachments, &newer.attachments),
                 attachable: map_difference(&self.attachable, &newer.attachable),
             }),
-            secrets_and_configs: SortedMap::new(),
-            volumes: SortedMap::new(),
-            moves: SortedMap::new(),
-            data_jobs: SortedMap::new(),
-            floating: SortedMap::new(),
-            routes: SortedMap::new(),
+            secrets_and_configs: BTreeMap::new(),
+            volumes: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            data_jobs: BTreeMap::new(),
+            floating: BTreeMap::new(),
+            routes: BTreeMap::new(),
             index: 0,
             verify: None,
         }
@@ -517,16 +517,16 @@ fn inherit_ports(entry: &mut Option<Arc<ServiceEndpoints>>, previous: Option<&Ar
 }
 
 fn map_difference<K: Ord + Clone, V: PartialEq + Clone>(
-    old: &SortedMap<K, V>,
-    new: &SortedMap<K, V>,
-) -> SortedMap<K, Option<V>> {
+    old: &BTreeMap<K, V>,
+    new: &BTreeMap<K, V>,
+) -> BTreeMap<K, Option<V>> {
     let changed =
         new.iter().filter(|(key, value)| old.get(key) != Some(value)).map(|(k, v)| (k.clone(), Some(v.clone())));
     let removed = old.keys().filter(|key| !new.contains_key(key)).map(|key| (key.clone(), None));
     changed.chain(removed).collect()
 }
 
-fn map_apply<K: Ord, V>(map: &mut SortedMap<K, V>, diff: SortedMap<K, Option<V>>) {
+fn map_apply<K: Ord, V>(map: &mut BTreeMap<K, V>, diff: BTreeMap<K, Option<V>>) {
     for (key, value) in diff {
         match value {
             Some(value) => map.insert(key, value),

@@ -1,10 +1,10 @@
 //! Canary releases: a service's new spec runs in extra slots, while the others keep the previous spec.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 use shoal_syntax::label::{self, CANARY, LabelError, PROMOTE_AFTER, ROLLBACK_AFTER};
 
 use super::{Labels, Version};
@@ -40,7 +40,7 @@ pub struct Canary {
     pub share: Share,
     pub stage: CanaryStage,
     /// They do not count as replicas. The set never shrinks, because the task of a dropped slot would get all kinds of traffic.
-    pub slots: SortedSet<u64>,
+    pub slots: BTreeSet<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

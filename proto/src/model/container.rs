@@ -2,10 +2,10 @@
 //!
 //! Fields, units and defaults match swarm mode's `ContainerSpec`. `None` means that the image's value applies.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM};
 use shoal_syntax::reference::Parts;
 
@@ -53,7 +53,7 @@ pub struct ContainerSpec {
     /// Resolver settings.
     pub dns: DnsConfig,
     /// Namespaced kernel parameters.
-    pub sysctls: SortedMap<String, String>,
+    pub sysctls: BTreeMap<String, String>,
     /// Capabilities to add to the default set: `CAP_NAME` or `ALL`.
     pub capability_add: Vec<String>,
     /// Capabilities to drop from the default set.

@@ -2,11 +2,11 @@
 //!
 //! Every job can be repeated. A node performs it while it is assigned, and stores nothing about it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
 use super::{Activity, Confinement, DataIdentities, DataJobId, MoveProgress, NodeId, Sensitive, TaskId, Timestamp};
@@ -143,7 +143,7 @@ pub struct DataJobAssignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confinement: Option<Confinement>,
     /// The job fails unless these trees and volumes have these identities.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
     /// For `Restore`: the backup may lack some of the trees, because it may be older than the slot's group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -184,7 +184,7 @@ impl SnapshotOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repository {
     pub location: String,
-    pub environment: SortedMap<String, Sensitive>,
+    pub environment: BTreeMap<String, Sensitive>,
     /// Options of `restic forget`, each without `--keep-`, such as `daily=7`. If empty, every backup is kept.
     pub keep: Vec<String>,
     /// Tells this swarm's backups from those of another that uses the repository, such as in a restore drill.
@@ -196,7 +196,7 @@ pub struct Repository {
 }
 
 /// A node's reports on all of its jobs.
-pub type DataJobReports = SortedMap<DataJobId, DataJobReport>;
+pub type DataJobReports = BTreeMap<DataJobId, DataJobReport>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -218,7 +218,7 @@ pub struct DataJobSuccess {
     /// Something failed that did not affect the result, such as the removal of old backups.
     pub warning: String,
     /// Those of the trees in the snapshot. The leader moves them to the recovery point.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
     /// The names of the job's trees that the restored backup lacks.
     #[serde(skip_serializing_if = "Vec::is_empty")]

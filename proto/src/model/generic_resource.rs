@@ -1,7 +1,8 @@
 //! Generic resources: operator-declared node resources other than CPU and memory, such as GPUs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 
 /// An amount of one kind of generic resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -9,11 +10,11 @@ pub enum GenericAmount {
     /// A number of interchangeable units.
     Count(u64),
     /// Individually named units.
-    Names(SortedSet<String>),
+    Names(BTreeSet<String>),
 }
 
 /// The generic resources that a node has or a task was assigned, by kind.
-pub type GenericResources = SortedMap<String, GenericAmount>;
+pub type GenericResources = BTreeMap<String, GenericAmount>;
 
 impl GenericAmount {
     /// Returns the number of units.

@@ -1,7 +1,8 @@
 //! Records which optional parts of a service spec a client sent, so that the API can return the spec in the same form.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 
 /// The API's names of the optional parts that a client sent, such as `UpdateConfig`. `None` if that is unknown, because
 /// a release before format version 4 stored the spec.
@@ -10,7 +11,7 @@ use shoal_collections::SortedSet;
 /// their form are the same spec.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct GivenParts(pub Option<SortedSet<String>>);
+pub struct GivenParts(pub Option<BTreeSet<String>>);
 
 impl GivenParts {
     pub(super) fn is_unknown(&self) -> bool {

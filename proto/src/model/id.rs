@@ -208,13 +208,13 @@ mod tests {
 
         #[test]
         fn encodes_as_bytes_in_messagepack_and_as_text_in_json(bits: u128) {
-            let ids = shoal_collections::SortedMap::from([(TaskId::from_random(bits), NodeId::from_random(!bits))]);
+            let ids = std::collections::BTreeMap::from([(TaskId::from_random(bits), NodeId::from_random(!bits))]);
             let bytes = crate::codec::encode(&ids).unwrap();
             prop_assert_eq!(bytes.len(), 1 + 2 * 18);
-            prop_assert_eq!(&crate::codec::decode::<shoal_collections::SortedMap<TaskId, NodeId>>(&bytes).unwrap(), &ids);
+            prop_assert_eq!(&crate::codec::decode::<std::collections::BTreeMap<TaskId, NodeId>>(&bytes).unwrap(), &ids);
             let text = serde_json::to_string(&ids).unwrap();
             prop_assert_eq!(&text, &format!(r#"{{"{}":"{}"}}"#, TaskId::from_random(bits), NodeId::from_random(!bits)));
-            prop_assert_eq!(serde_json::from_str::<shoal_collections::SortedMap<TaskId, NodeId>>(&text).unwrap(), ids);
+            prop_assert_eq!(serde_json::from_str::<std::collections::BTreeMap<TaskId, NodeId>>(&text).unwrap(), ids);
         }
 
         #[test]

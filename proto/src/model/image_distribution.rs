@@ -3,11 +3,11 @@
 //!
 //! Each message carries complete state, so a new leader needs nothing from its predecessor. None of it is in the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::hex;
 
 use super::{NodeId, Platform};
@@ -136,7 +136,7 @@ pub struct ImageRequest {
     pub is_stalled: bool,
     /// The registry has failed, or the request is for a spare copy.
     pub skips_registry: bool,
-    pub failed_peers: SortedMap<NodeId, PeerFault>,
+    pub failed_peers: BTreeMap<NodeId, PeerFault>,
 }
 
 /// What a node has and needs. It is sent in each new session and on every change.
@@ -144,8 +144,8 @@ pub struct ImageRequest {
 #[serde(default)]
 pub struct ImageReport {
     /// `None` if unchanged since the last report of this session.
-    pub held: Option<SortedMap<ImageDigest, HeldImage>>,
-    pub requests: SortedMap<ImageDigest, ImageRequest>,
+    pub held: Option<BTreeMap<ImageDigest, HeldImage>>,
+    pub requests: BTreeMap<ImageDigest, ImageRequest>,
 }
 
 /// The leader's answer to an [`ImageRequest`].
@@ -161,12 +161,12 @@ pub struct ImageAnswer {
 #[serde(default)]
 pub struct ImagePlan {
     /// A request without an answer keeps waiting.
-    pub answers: SortedMap<ImageDigest, ImageAnswer>,
+    pub answers: BTreeMap<ImageDigest, ImageAnswer>,
     /// The images that the node may serve, and to whom.
-    pub grants: SortedSet<ImageGrant>,
+    pub grants: BTreeSet<ImageGrant>,
     /// The pinned references of the images that the node must keep, and fetch if it lacks them. `None` while a new leader
     /// has not decided, in which case the previous set applies.
-    pub keep: Option<SortedSet<String>>,
+    pub keep: Option<BTreeSet<String>>,
 }
 
 #[cfg(test)]

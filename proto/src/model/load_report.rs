@@ -1,7 +1,8 @@
 //! The samples that a node sends to the leader for canaries and autoscaling. They are never stored.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{ServiceId, TaskId, Version};
 
@@ -10,12 +11,12 @@ use super::{ServiceId, TaskId, Version};
 pub struct LoadReport {
     /// The mean number of open requests in the last second, in thousandths, for each autoscaled service that has had one
     /// since the last report. `None` if no proxy has answered.
-    pub requests: Option<SortedMap<ServiceId, u64>>,
+    pub requests: Option<BTreeMap<ServiceId, u64>>,
     /// Thousandths of a core.
-    pub cpu: SortedMap<TaskId, u64>,
+    pub cpu: BTreeMap<TaskId, u64>,
     /// For the tasks in `cpu` that have a writable anonymous volume, its mount point. Only the node knows those that an
     /// image declares.
-    pub anonymous_volumes: SortedMap<TaskId, String>,
+    pub anonymous_volumes: BTreeMap<TaskId, String>,
     /// The counts since the last report, by service and [`Canary::id`](super::Canary::id).
     pub canaries: Vec<(ServiceId, Version, CanaryCounts)>,
 }

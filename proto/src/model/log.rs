@@ -1,7 +1,8 @@
 //! Requests that a manager sends to a node when a client reads service or task logs.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{ServiceId, TaskId, Timestamp};
 
@@ -72,5 +73,5 @@ pub struct LogResume {
     #[serde(rename = "begun")]
     pub started_at: Timestamp,
     /// The timestamp of the last line received from each task.
-    pub after: SortedMap<TaskId, Timestamp>,
+    pub after: BTreeMap<TaskId, Timestamp>,
 }

@@ -1,12 +1,12 @@
 //! Metadata common to all stored objects.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 /// User-defined labels, sorted by key.
-pub type Labels = SortedMap<String, String>;
+pub type Labels = BTreeMap<String, String>;
 
 /// The Raft log index of an object's last write. An update must include it, for optimistic concurrency control.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

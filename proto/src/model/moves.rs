@@ -3,10 +3,10 @@
 //! The managers store a [`Move`] and advance its phase. Each of its two nodes receives it in a [`MoveAssignment`] and
 //! answers with a [`MoveReport`]. internals/moves.md describes the protocol.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{Confinement, Meta, MoveId, NodeId, Reference, ServiceId, Task, TaskAssignment, TaskId};
 
@@ -182,7 +182,7 @@ impl MoveAssignment {
 }
 
 /// A node's reports on all of its moves.
-pub type MoveReports = SortedMap<MoveId, MoveReport>;
+pub type MoveReports = BTreeMap<MoveId, MoveReport>;
 
 /// The state of a move on one of its nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

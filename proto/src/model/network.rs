@@ -3,11 +3,11 @@
 //! Each endpoint on a network is allocated exactly one address. On a dual-stack network, that is the IPv4 address, and
 //! the IPv6 address is derived from it ([`Cidr::paired_ipv6`]), so it does not need to be stored, sent or reserved.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::{Cidr, Labels, Meta, NetworkId, NodeId};
 
@@ -83,7 +83,7 @@ pub struct NetworkSpec {
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub ipam_options: Labels,
     /// Auxiliary addresses that are never allocated, keyed by the name of their owner.
-    pub reserved: SortedMap<String, IpAddr>,
+    pub reserved: BTreeMap<String, IpAddr>,
     /// The enabled address families, in addition to those of the subnets in `ipam`.
     pub families: AddressFamilies,
     /// Set if each node has its own instance of this network. `driver` is then `Bridge`, for the benefit of releases
@@ -233,29 +233,29 @@ impl IpamConfig {
 pub struct PathFaults {
     /// Peers on which neither the daemon nor the kernel responds to probes.
     #[serde(rename = "silent")]
-    pub unreachable: SortedSet<NodeId>,
+    pub unreachable: BTreeSet<NodeId>,
     /// Peers whose kernel responds on the ingress network while their daemon does not.
-    #[serde(default, skip_serializing_if = "SortedSet::is_empty")]
-    pub daemon_away: SortedSet<NodeId>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub daemon_away: BTreeSet<NodeId>,
     /// Peers whose path MTU is below the IPv6 minimum.
     #[serde(rename = "narrow")]
-    pub low_mtu: SortedSet<NodeId>,
+    pub low_mtu: BTreeSet<NodeId>,
     /// Peers that receive this node's packets only if checksum offload is disabled.
     #[serde(default)]
     #[serde(rename = "garbled")]
-    pub bad_checksum: SortedSet<NodeId>,
+    pub bad_checksum: BTreeSet<NodeId>,
     /// Peers that datagrams reach but TCP streams do not.
     #[serde(default)]
     #[serde(rename = "stalled")]
-    pub tcp_black_hole: SortedSet<NodeId>,
+    pub tcp_black_hole: BTreeSet<NodeId>,
     /// Peers on encrypted networks that do not respond through the tunnel.
     #[serde(default)]
     #[serde(rename = "unsealed")]
-    pub tunnel_unreachable: SortedSet<NodeId>,
+    pub tunnel_unreachable: BTreeSet<NodeId>,
     /// Peers that are reached through the fallback VXLAN port.
     #[serde(default)]
     #[serde(rename = "detoured")]
-    pub on_fallback_port: SortedSet<NodeId>,
+    pub on_fallback_port: BTreeSet<NodeId>,
     /// This node has turned off checksum offload.
     #[serde(default)]
     #[serde(rename = "sums_itself")]
@@ -267,7 +267,7 @@ pub struct PathFaults {
     /// Published ports that were already in use on this node, as `PORT/PROTOCOL (HOLDER)`.
     #[serde(default)]
     #[serde(rename = "taken")]
-    pub ports_in_use: SortedSet<String>,
+    pub ports_in_use: BTreeSet<String>,
 }
 
 /// A host that is probed.

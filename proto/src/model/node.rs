@@ -1,7 +1,8 @@
 //! A node: a host that joined the swarm.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{
     AttachmentId, Cidr, CsiNode, GenericResources, Labels, Meta, NetworkId, NodeId, ResourceReservations,
@@ -30,7 +31,7 @@ pub struct Node {
     /// Overlay attachments of the node's standalone containers, as last reported.
     #[serde(default)]
     #[serde(rename = "guests")]
-    pub attachments: SortedMap<AttachmentId, StandaloneAttachment>,
+    pub attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
     /// The volumes that the node had when it joined or was upgraded have been given records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_recorded_volumes: bool,
@@ -107,8 +108,8 @@ pub struct NodeDescription {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<HostRoute>,
     /// The node's CSI plugins, by name.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub csi: SortedMap<String, CsiNode>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub csi: BTreeMap<String, CsiNode>,
     /// How many containers fit on one of the node's bridges. `None` if the node states no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bridge_capacity: Option<u32>,

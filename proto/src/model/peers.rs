@@ -1,23 +1,23 @@
 //! The table of peer endpoints on overlay networks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{NetworkId, NodeId, PeerEndpoints};
 
 /// The endpoints on one network, by node.
-pub type Peers = SortedMap<NodeId, Arc<PeerEndpoints>>;
+pub type Peers = BTreeMap<NodeId, Arc<PeerEndpoints>>;
 
 /// The endpoints on each network. The tables grow with the size of the swarm, so clones share each network's table
 /// until one of them modifies it (copy-on-write).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Entries", into = "Entries")]
-pub struct PeerTable(SortedMap<NetworkId, Arc<Peers>>);
+pub struct PeerTable(BTreeMap<NetworkId, Arc<Peers>>);
 
 /// The serialized form of [`PeerTable`].
-type Entries = SortedMap<(NetworkId, NodeId), Arc<PeerEndpoints>>;
+type Entries = BTreeMap<(NetworkId, NodeId), Arc<PeerEndpoints>>;
 
 impl PeerTable {
     /// Returns the peers on a network, or `None` if there are none.
@@ -82,7 +82,7 @@ mod tests {
             node_address: None,
             tunnel_keys: Vec::new(),
             keeps_tunnel: false,
-            standalone_names: SortedMap::new(),
+            standalone_names: BTreeMap::new(),
         });
         let entries: Entries = [key(1, 1), key(1, 2), key(2, 1)].map(|key| (key, Arc::clone(&peer))).into();
         let mut table = PeerTable::from(entries.clone());

@@ -2,8 +2,9 @@
 //!
 //! internals/problems.md describes how problems are found and announced.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{AlertChannelId, Meta, ProblemId, ProblemState, Rule, Severity, SubjectKind, Timestamp};
 
@@ -56,7 +57,7 @@ pub struct ProblemRecord {
     /// An event is recorded with its end.
     pub end: Option<ProblemEnd>,
     /// What each channel has accepted. The messages that are due follow from the difference, so there is no queue.
-    pub announced: SortedMap<AlertChannelId, Announced>,
+    pub announced: BTreeMap<AlertChannelId, Announced>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! The managers' record of a slot's backups and standby copy. internals/backups.md describes the protocol.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{
     DataIdentities, DataJob, DataJobSuccess, Meta, MoveProgress, NodeId, ProtectionId, Reference, SecretOrConfigId,
@@ -39,7 +39,7 @@ pub struct Protection {
     pub jobs: Vec<DataJob>,
 
     /// How each activity ended last.
-    pub outcomes: SortedMap<Activity, ActivityOutcome>,
+    pub outcomes: BTreeMap<Activity, ActivityOutcome>,
 }
 
 impl Protection {
@@ -70,7 +70,7 @@ pub struct RecoveryPoint {
     pub at: Timestamp,
     pub trees: Vec<Tree>,
     /// The identities of the trees. There are none for a copy that an earlier release has made, or after a restore.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
 }
 
@@ -209,7 +209,7 @@ pub struct ProtectionView {
     /// Why a failover needs the user's word that the old host runs nothing. Empty if it does not.
     pub fence_reason: String,
     /// The activities in progress.
-    pub running: SortedMap<Activity, ActivityView>,
+    pub running: BTreeMap<Activity, ActivityView>,
     /// What is late or has failed. Each message is filed under `Backup` or `Standby`.
     pub problems: Vec<(Activity, String)>,
 }

@@ -2,11 +2,11 @@
 //!
 //! A revision stores only the services that it changes, each as an object of its own with the spec before and after.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, DEPENDS_ON, LabelError, ONE_OFF_OF};
 
 use super::{
@@ -207,7 +207,7 @@ pub struct RevisionView {
     /// In the reply to a release: what it does to networks, secrets and configs.
     pub actions: Vec<String>,
     /// The names of the networks in the specs, by ID.
-    pub networks: SortedMap<String, String>,
+    pub networks: BTreeMap<String, String>,
     pub warnings: Vec<String>,
     /// In the reply to a release: the homes of the stack's services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,11 +1,11 @@
 //! HTTP routes and the proxy's settings, as the labels of services and of the swarm state them.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, LabelError, ROUTE};
 
 use super::{Cidr, HostPause, Labels, LogDriver, Middleware};
@@ -76,7 +76,7 @@ pub struct SwarmRoutes {
     /// The swarm's labels that are in effect as defaults of options. Those that an earlier release stored without a
     /// check, and ignored, are not among them.
     pub defaults: Labels,
-    pub pauses: SortedMap<String, PausedHost>,
+    pub pauses: BTreeMap<String, PausedHost>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

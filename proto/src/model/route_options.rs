@@ -1,8 +1,8 @@
 //! Reads the values of route options. `service_routes` decides which labels apply to a route, and in which order.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, LabelError, RouteOption};
 
 use super::route::{is_host_name, is_plain_path, is_unreserved, subnets};
@@ -29,8 +29,8 @@ const RESERVED_HEADERS: [&str; 12] = [
 pub(super) struct Options {
     spec: RouteSpec,
     middleware: Middleware,
-    request_headers: SortedMap<String, String>,
-    response_headers: SortedMap<String, String>,
+    request_headers: BTreeMap<String, String>,
+    response_headers: BTreeMap<String, String>,
     rate_burst: Option<u32>,
     task_name: Option<String>,
     task_ca: Option<String>,

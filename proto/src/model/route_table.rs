@@ -1,20 +1,20 @@
 //! What an HTTP proxy serves. The leader sends it to the nodes, and each node to its proxy. It holds private keys, so
 //! neither writes it to disk.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{HostPause, NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
 
 /// It is empty unless a route exists.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RouteTable(pub SortedMap<RouteKey, RouteRecord>);
+pub struct RouteTable(pub BTreeMap<RouteKey, RouteRecord>);
 
 /// `None` removes a record.
-pub type RouteDiff = SortedMap<RouteKey, Option<RouteRecord>>;
+pub type RouteDiff = BTreeMap<RouteKey, Option<RouteRecord>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RouteKey {
@@ -36,7 +36,7 @@ pub struct ServiceRecord {
     pub spec: Arc<RouteSpec>,
     /// The htpasswd file. If it is missing, nobody is admitted.
     pub users: SensitiveBytes,
-    pub backends: SortedMap<TaskId, RouteBackend>,
+    pub backends: BTreeMap<TaskId, RouteBackend>,
     /// An older node ignores it, and so sends the canary nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryRoute>,
@@ -50,21 +50,21 @@ pub struct ServiceRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Arc<RouteSpec>>,
     /// The htpasswd files that only `overrides` name. If one is missing, nobody is admitted.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub secrets: SortedMap<String, SensitiveBytes>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, SensitiveBytes>,
     /// The error pages and the tasks' roots, by the names in the options.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub configs: SortedMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub configs: BTreeMap<String, String>,
     /// The services for forward authentication, by the names in the options. If one is missing, nobody is admitted.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub auth_services: SortedMap<String, ServiceId>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub auth_services: BTreeMap<String, ServiceId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryRoute {
     pub id: Version,
     pub share: Share,
-    pub backends: SortedMap<TaskId, RouteBackend>,
+    pub backends: BTreeMap<TaskId, RouteBackend>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,8 +75,8 @@ pub struct RouteBackend {
     pub address: IpAddr,
     pub node: NodeId,
     /// Maps a route's port to the one that this task still listens on.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
-    pub ports: SortedMap<u16, u16>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<u16, u16>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

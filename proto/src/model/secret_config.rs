@@ -4,11 +4,11 @@
 //! memory is zeroed on drop. The data of a driver-backed secret is not stored at all; it is requested from the driver
 //! for each task.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use shoal_collections::SortedMap;
 use zeroize::Zeroizing;
 
 use super::{Id, Labels, Meta, SecretOrConfigId, TaskId};
@@ -52,7 +52,7 @@ pub struct SecretOrConfigSpec {
 pub struct SecretDriver {
     pub name: String,
     /// Stored and returned, but not sent to the plugin, whose protocol has no field for them.
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }
 
 /// How the data of a secret or config is rendered into its content.

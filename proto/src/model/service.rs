@@ -3,11 +3,11 @@
 //! Fields and defaults match swarm mode. The manager core validates specs at admission; these types only make invalid
 //! states unrepresentable.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::{self, STOPPED};
 
 use super::{
@@ -229,11 +229,11 @@ pub struct Resources {
     /// The resources that a node must have free.
     pub reservations: ResourceReservations,
     /// Generic resource reservations, by kind.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub generic: SortedMap<String, u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub generic: BTreeMap<String, u64>,
     /// Specific units of generic resources, by kind. They are reserved in addition to `generic`.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub named_generic: SortedMap<String, SortedSet<String>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_generic: BTreeMap<String, BTreeSet<String>>,
     /// Swap in addition to the memory limit. -1 means no limit.
     pub swap_bytes: Option<i64>,
     /// 0 to 100. -1 selects the kernel's default.

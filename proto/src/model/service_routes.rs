@@ -3,10 +3,10 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::{self, LabelError, Object, ROUTE, ROUTE_OPTION_PREFIX, RouteOption};
 
 use super::route_options::{Options, is_off};
@@ -36,7 +36,7 @@ struct Selector {
 
 /// The keys of a service's options, by selector and then by [`option_name`].
 #[derive(Debug, Default)]
-struct Selectors<'a>(SortedMap<Selector, SortedMap<String, &'a str>>);
+struct Selectors<'a>(BTreeMap<Selector, BTreeMap<String, &'a str>>);
 
 impl Selector {
     fn parse(text: &str) -> Self {
@@ -98,7 +98,7 @@ fn check_size(labels: &Labels) -> Result<(), LabelError> {
 
 fn parse_routes(labels: &Labels) -> Result<Vec<Route>, LabelError> {
     let mut routes = Vec::new();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     for text in label::list(labels, ROUTE)? {
         let route = Route::parse(text).map_err(|fix| LabelError::invalid(ROUTE, text, fix))?;
         if !seen.insert((route.host.clone(), route.path.clone())) {
@@ -124,7 +124,7 @@ impl ServiceRoutes {
         let mut all = Self { routes: parse_routes(labels)?, ..Self::default() };
         check_size(labels)?;
         let selectors = Selectors::parse(labels)?;
-        let mut groups: SortedMap<Vec<&str>, Vec<Route>> = SortedMap::new();
+        let mut groups: BTreeMap<Vec<&str>, Vec<Route>> = BTreeMap::new();
         for route in &all.routes {
             groups.entry(selectors.keys_for(route)).or_default().push(route.clone());
             if groups.len() > GROUPS_MAX {
@@ -132,7 +132,7 @@ impl ServiceRoutes {
                 return Err(LabelError::new(ROUTE, &problem));
             }
         }
-        let applied: SortedSet<&str> = groups.keys().flatten().copied().collect();
+        let applied: BTreeSet<&str> = groups.keys().flatten().copied().collect();
         for (keys, routes) in groups {
             let mut options = Options::from_defaults(defaults)?;
             keys.into_iter().try_for_each(|key| options.apply(labels, key))?;

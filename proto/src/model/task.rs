@@ -1,10 +1,10 @@
 //! A task: a single run of one service slot on one node.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{
     Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, Route, ServiceId,
@@ -234,8 +234,8 @@ pub struct PortStatus {
     /// The address families on which the task listens, for published ports of either mode.
     pub listening: Listening,
     /// For each port of its original and its current routes, whether it had a listener. An older worker reports none.
-    #[serde(skip_serializing_if = "SortedMap::is_empty")]
-    pub routed: SortedMap<u16, bool>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub routed: BTreeMap<u16, bool>,
 }
 
 impl PortStatus {

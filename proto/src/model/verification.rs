@@ -1,9 +1,9 @@
 //! Results of comparing each node's kernel network state with the desired state.
 
+use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{
     NetworkId, NetworkService, NodeId, PeerEndpoints, Revision, ServiceEndpoints, ServiceId, TaskId, TaskTraffic,
@@ -22,7 +22,7 @@ pub struct Verification {
     pub outcome: Result<Vec<String>, String>,
     /// Traffic counters for each task that has its own network namespace.
     #[serde(default)]
-    pub traffic: SortedMap<TaskId, TaskTraffic>,
+    pub traffic: BTreeMap<TaskId, TaskTraffic>,
 }
 
 /// The verification result for one node.

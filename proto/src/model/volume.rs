@@ -1,8 +1,9 @@
 //! Cluster volumes: storage that a Container Storage Interface (CSI) plugin creates and attaches to the nodes whose
 //! tasks use it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::{Availability, Labels, Meta, NodeId, SensitiveBytes, TaskId, Version, VolumeId};
 
@@ -17,9 +18,9 @@ pub struct Volume {
     /// The plugin has created the volume, or a create call had an unknown outcome.
     pub may_exist: bool,
     /// The tasks that use the volume, from when they are scheduled until they terminate.
-    pub users: SortedMap<TaskId, VolumeUse>,
+    pub users: BTreeMap<TaskId, VolumeUse>,
     /// The nodes on which the volume is published, or is being published or unpublished.
-    pub publications: SortedMap<NodeId, Publication>,
+    pub publications: BTreeMap<NodeId, Publication>,
     /// Removal was requested. The object is deleted once the plugin has deleted the volume.
     pub removed: bool,
     /// The error from the last plugin call. Empty if it succeeded.
@@ -121,7 +122,7 @@ pub struct VolumeUse {
     /// The task's node.
     pub node: NodeId,
     /// Indexes into the mounts of the task's spec.
-    pub mounts: SortedSet<usize>,
+    pub mounts: BTreeSet<usize>,
     /// At least one of those mounts is writable.
     pub writes: bool,
 }
@@ -169,14 +170,14 @@ pub struct CsiVolume {
     /// Empty until the volume has been created.
     pub info: VolumeInfo,
     /// The data of the volume's secrets, by key.
-    pub secrets: SortedMap<String, SensitiveBytes>,
+    pub secrets: BTreeMap<String, SensitiveBytes>,
 }
 
 /// A volume that a worker must mount or unmount, depending on the publication's state.
 pub type VolumeAssignment = (CsiVolume, Publication);
 
 /// Volumes that a worker has unmounted, each with [`Publication::since`].
-pub type ReleasedVolumes = SortedMap<VolumeId, Version>;
+pub type ReleasedVolumes = BTreeMap<VolumeId, Version>;
 
 /// A pending call to the volume's CSI controller. All operations are idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,11 +2,10 @@
 //!
 //! internals/volume-records.md describes when records are created, changed and dropped.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, LabelError};
 
 use super::{Labels, Meta, NodeId, ServiceId, Timestamp, VolumeRecordId};
@@ -41,7 +40,7 @@ impl WaitForVolumes {
 pub struct DataIdentity(pub i64);
 
 /// Identities by the name of their volume or tree.
-pub type DataIdentities = SortedMap<String, DataIdentity>;
+pub type DataIdentities = BTreeMap<String, DataIdentity>;
 
 /// One copy of a named local volume, and one slot that has used it. A copy that several slots share has several records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,11 +191,11 @@ const REPORTED_REMOVALS_MAX: usize = 4096;
 /// The named volumes that a node has.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeReport {
-    pub volumes: SortedMap<String, VolumeStorage>,
+    pub volumes: BTreeMap<String, VolumeStorage>,
     /// The node has more than [`REPORTED_VOLUMES_MAX`] volumes, or could not read them all.
     pub is_partial: bool,
     /// What the node found when it last examined each volume: after its start, and for each task and snapshot.
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: DataIdentities,
     /// The volumes that were removed or set aside on purpose since the daemon started, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]

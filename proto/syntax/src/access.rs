@@ -1,12 +1,12 @@
 //! Roles, the rights that they give, and what an administrator can allow a stack. The API and the store share these types.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
 use serde::de::IntoDeserializer;
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 
 /// The scope of a grant for the whole swarm.
 pub const WHOLE_SWARM: &str = "*";
@@ -46,7 +46,7 @@ pub enum Right {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Rights {
     /// By stack, or [`WHOLE_SWARM`].
-    pub roles: SortedMap<String, UserRole>,
+    pub roles: BTreeMap<String, UserRole>,
     pub build: bool,
 }
 
@@ -129,7 +129,7 @@ pub enum Allowance {
     Volume,
 }
 
-pub type Allowances = SortedMap<Allowance, SortedSet<String>>;
+pub type Allowances = BTreeMap<Allowance, BTreeSet<String>>;
 
 /// The OIDC tokens that sign a user in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,7 +138,7 @@ pub struct OidcTrust {
     pub issuer: String,
     pub audience: String,
     /// A token must have all of them.
-    pub claims: SortedMap<String, String>,
+    pub claims: BTreeMap<String, String>,
     /// The roots that the issuer's certificate may have besides the system's, in PEM.
     pub roots: String,
 }

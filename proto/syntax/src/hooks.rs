@@ -1,7 +1,8 @@
 //! The container labels `shoal.post-start` and `shoal.pre-stop`, which hold Compose's life cycle hooks.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use crate::label::LabelError;
 
@@ -33,7 +34,7 @@ impl Hook {
     ///
     /// # Errors
     /// Fails if the value is malformed, has too many commands, or has one that could never run.
-    pub fn from_label(labels: &SortedMap<String, String>, key: &str) -> Result<Vec<Self>, LabelError> {
+    pub fn from_label(labels: &BTreeMap<String, String>, key: &str) -> Result<Vec<Self>, LabelError> {
         let Some(value) = labels.get(key) else { return Ok(Vec::new()) };
         let hooks: Vec<Self> = serde_json::from_str(value).map_err(|error| {
             LabelError::invalid(key, value, &format!(r#"{error}; write [{{"command": ["PROGRAM", "ARGUMENT"]}}]"#))
@@ -67,7 +68,7 @@ mod tests {
     use crate::label::POST_START;
 
     fn parse(value: &str) -> Result<Vec<Hook>, LabelError> {
-        Hook::from_label(&SortedMap::from([(POST_START.to_owned(), value.to_owned())]), POST_START)
+        Hook::from_label(&BTreeMap::from([(POST_START.to_owned(), value.to_owned())]), POST_START)
     }
 
     #[test]

@@ -3,9 +3,8 @@
 //! Docker's service spec has no fields for these. Labels survive a round trip through Docker's clients, and changing
 //! one replaces the service's tasks. This module checks only the syntax; a node checks that its devices exist.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
-
-use shoal_collections::SortedMap;
 
 use crate::label::{self, API, DEVICES, LabelError, PRIVILEGED, SHM_SIZE};
 use crate::size;
@@ -48,7 +47,7 @@ impl HostAccess {
     ///
     /// # Errors
     /// Fails if a label has a malformed value.
-    pub fn from_labels(labels: &SortedMap<String, String>) -> Result<Self, LabelError> {
+    pub fn from_labels(labels: &BTreeMap<String, String>) -> Result<Self, LabelError> {
         let error = |key, cause: HostAccessError| LabelError::new(key, &cause.to_string());
         let text = |key, default| labels.get(key).map_or(default, |text| text.trim());
         Ok(Self {
@@ -61,7 +60,7 @@ impl HostAccess {
 
     /// Returns whether the labels ask for anything. A malformed label counts, so that no node ignores it.
     #[must_use]
-    pub fn is_requested(labels: &SortedMap<String, String>) -> bool {
+    pub fn is_requested(labels: &BTreeMap<String, String>) -> bool {
         Self::from_labels(labels) != Ok(Self::default())
     }
 }
@@ -138,7 +137,7 @@ fn is_cdi_name(text: &str) -> bool {
 pub fn devices(text: &str) -> Result<Vec<Device>, HostAccessError> {
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let devices = entries.map(str::parse).collect::<Result<Vec<Device>, _>>()?;
-    let mut keys = shoal_collections::SortedSet::new();
+    let mut keys = std::collections::BTreeSet::new();
     if let Some(key) = devices.iter().map(Device::key).find(|key| !keys.insert(*key)) {
         return Err(HostAccessError::DuplicateDevice(key.to_owned()));
     }
@@ -162,7 +161,7 @@ pub fn size(text: &str) -> Result<Option<u64>, HostAccessError> {
 mod tests {
     use super::*;
 
-    fn labels(pairs: &[(&str, &str)]) -> SortedMap<String, String> {
+    fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 

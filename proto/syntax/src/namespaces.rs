@@ -1,6 +1,6 @@
 //! The container label through which a service runs in namespaces of the host or of another service.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::label::{LabelError, NAMESPACES};
 
@@ -26,7 +26,7 @@ impl<'a> Namespaces<'a> {
     ///
     /// # Errors
     /// Fails if an entry is malformed, or repeats a kind.
-    pub fn from_labels(labels: &'a SortedMap<String, String>) -> Result<Self, LabelError> {
+    pub fn from_labels(labels: &'a BTreeMap<String, String>) -> Result<Self, LabelError> {
         let mut found = Self::default();
         for entry in labels.get(NAMESPACES).into_iter().flat_map(|list| list.split(',')).map(str::trim) {
             let invalid = |fix| LabelError::invalid(NAMESPACES, entry, fix);
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn each_kind_has_at_most_one_owner() {
-        let labels = |value: &str| SortedMap::from([(NAMESPACES.to_owned(), value.to_owned())]);
+        let labels = |value: &str| BTreeMap::from([(NAMESPACES.to_owned(), value.to_owned())]);
         let valid = labels("network=service:app_vpn, pid=host");
         let expected = Namespaces { network: Some(Owner::Service("app_vpn")), pid: Some(Owner::Host), ipc: None };
         assert_eq!(Namespaces::from_labels(&valid), Ok(expected));

@@ -2,9 +2,9 @@
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p shoal-syntax --test labels` rewrites those tables.
 
+use std::collections::BTreeMap;
 use std::fs;
 
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{self, Label, Object, SetBy};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/labels.md");
@@ -55,7 +55,7 @@ fn values_are_checked_by_their_kind() {
         (label::ALERT_DELAY, &["1s", "1h"], &["0", "2h"], "a duration from 1s to 1h, such as 30s or 5m"),
     ];
     for (key, valid, invalid, fix) in cases {
-        let check = |value: &str| label::find(key).unwrap().check_value(&SortedMap::from([(key.into(), value.into())]));
+        let check = |value: &str| label::find(key).unwrap().check_value(&BTreeMap::from([(key.into(), value.into())]));
         for value in valid {
             assert_eq!(check(value), Ok(()));
         }

@@ -1,6 +1,6 @@
 //! Builds the syntax tree from text and actions by matching each block with its `else` and `end`.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::expression::{Functions, Reader};
 use crate::lex::{Part, parts};
@@ -18,8 +18,7 @@ impl Template {
         functions: impl Fn(&str) -> Option<&'static str>,
     ) -> Result<Self, Error> {
         let parts = parts(text, dialect)?.into_iter();
-        let mut parser =
-            Parser { parts, dialect, functions: &functions, defined: SortedMap::new(), depth: 0, loops: 0 };
+        let mut parser = Parser { parts, dialect, functions: &functions, defined: BTreeMap::new(), depth: 0, loops: 0 };
         match parser.nodes()? {
             (nodes, Stop::EndOfText) => Ok(Self { nodes, defined: parser.defined, dialect }),
             (_, Stop::End) => Err(misplaced("end", "no block is open here")),
@@ -39,7 +38,7 @@ struct Parser<'a> {
     parts: std::vec::IntoIter<Part>,
     dialect: Dialect,
     functions: Functions<'a>,
-    defined: SortedMap<String, Vec<Node>>,
+    defined: BTreeMap<String, Vec<Node>>,
     depth: usize,
     /// The number of enclosing `range` bodies.
     loops: usize,

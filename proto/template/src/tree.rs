@@ -1,6 +1,6 @@
 //! The syntax tree of a template. It is public so that a host can check a template without executing it.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::Dialect;
 
@@ -9,7 +9,7 @@ use crate::Dialect;
 pub struct Template {
     pub nodes: Vec<Node>,
     /// The templates created by `define` and `block`, by name.
-    pub defined: SortedMap<String, Vec<Node>>,
+    pub defined: BTreeMap<String, Vec<Node>>,
     pub(crate) dialect: Dialect,
 }
 

@@ -1,12 +1,12 @@
 //! Executes cgroup plans. It makes no decisions.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use shoal_collections::SortedSet;
 
 use crate::cgroup::devices::program;
 use crate::cgroup::{CgroupLocation, Step};
@@ -226,9 +226,9 @@ pub(crate) fn signal_all(location: &CgroupLocation, signal: Signal) {
 }
 
 /// Returns the host PIDs of the processes in the cgroup and its descendants.
-pub(crate) fn all_pids(location: &CgroupLocation) -> SortedSet<u32> {
+pub(crate) fn all_pids(location: &CgroupLocation) -> BTreeSet<u32> {
     let mut pending: Vec<PathBuf> = location.directories.iter().take(1).map(|(path, _)| path.clone()).collect();
-    let mut pids = SortedSet::new();
+    let mut pids = BTreeSet::new();
     while let Some(directory) = pending.pop() {
         // A cgroup that was removed meanwhile has no processes.
         let list = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();

@@ -1,10 +1,10 @@
 //! Detects the host's cgroup hierarchies. A hybrid host (v1 controllers plus an empty v2 hierarchy) counts as v1.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_fs::mount_table::{self, MountEntry};
 
 /// The host's hierarchies.
@@ -13,7 +13,7 @@ pub(crate) enum Hierarchy {
     /// One hierarchy per controller or group of controllers.
     V1(Vec<Controllers>),
     /// The unified hierarchy and the controllers available at its root.
-    V2 { mount: PathBuf, controllers: SortedSet<String> },
+    V2 { mount: PathBuf, controllers: BTreeSet<String> },
 }
 
 /// One v1 hierarchy.
@@ -62,7 +62,7 @@ impl Hierarchy {
                 _ => {}
             }
         }
-        v1.indirect_sort_by(|a, b| a.names.cmp(&b.names));
+        v1.sort_by(|a, b| a.names.cmp(&b.names));
         if v1.iter().any(|tree| tree.names.iter().any(|name| name == "memory" || name == "pids" || name == "cpu")) {
             return Ok(Self::V1(v1));
         }

@@ -1,10 +1,10 @@
 //! Converts an OCI configuration's `linux.resources` to cgroup writes. No I/O. Unlike Docker's limits, these have no
 //! defaults: a field that is absent or zero writes nothing, and -1 means unlimited.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxResources, LinuxThrottleDevice};
-use shoal_collections::SortedMap;
 use shoal_syntax::human::byte_size;
 
 use crate::cgroup::resources::{CPU_PERIOD_US, Writes, invalid, weight};
@@ -247,7 +247,7 @@ impl Planner<'_> {
                 self.set("network.priorities", ["net_prio.ifpriomap", ""], Some(line))?;
             }
         }
-        for (device, limits) in resources.rdma().iter().flatten().collect::<SortedMap<_, _>>() {
+        for (device, limits) in resources.rdma().iter().flatten().collect::<BTreeMap<_, _>>() {
             for (key, limit) in [("hca_handle", limits.hca_handles()), ("hca_object", limits.hca_objects())] {
                 self.set("rdma", ["rdma.max"; 2], limit.map(|limit| format!("{device} {key}={limit}")))?;
             }
@@ -257,7 +257,7 @@ impl Planner<'_> {
 
     fn unified(&mut self, resources: &LinuxResources) -> Result<(), Failure> {
         const NOT_SETTINGS: [&str; 4] = ["cgroup.procs", "cgroup.threads", "cgroup.kill", "cgroup.freeze"];
-        for (name, value) in resources.unified().iter().flatten().collect::<SortedMap<_, _>>() {
+        for (name, value) in resources.unified().iter().flatten().collect::<BTreeMap<_, _>>() {
             if name.contains('/') || !name.trim_matches('.').contains('.') || NOT_SETTINGS.contains(&name.as_str()) {
                 return Err(refuse("unified", name, "use the name of a cgroup setting, such as memory.high"));
             }

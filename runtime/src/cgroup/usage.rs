@@ -1,9 +1,8 @@
 //! Reads a cgroup's usage, limits and OOM kills.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-
-use shoal_collections::SortedMap;
 
 use crate::cgroup::resources::CPU_PERIOD_US;
 use crate::cgroup::{CgroupLocation, CurrentLimits};
@@ -102,7 +101,7 @@ pub(super) fn keyed(text: &str, key: &str) -> Option<u64> {
 }
 
 /// Parses a file of `key number` lines.
-fn counters(text: &str) -> SortedMap<String, u64> {
+fn counters(text: &str) -> BTreeMap<String, u64> {
     let pairs = text.lines().filter_map(|line| line.split_once(' '));
     pairs.filter_map(|(key, number)| Some((key.to_owned(), number.trim().parse().ok()?))).collect()
 }

@@ -4,6 +4,7 @@
 //! Since Linux 6.8, `mountinfo` lists mounts in the order of their creation. A source is therefore opened as late as
 //! possible, which also lets it lie in an earlier mount.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -11,7 +12,6 @@ use std::path::Path;
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::process::fchdir;
-use shoal_collections::SortedMap;
 
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::blank_namespace::HostMounts;
@@ -26,7 +26,7 @@ use crate::sys::{self, Propagate, SingleThread};
 /// Detached mounts that are ready to be attached, by the position of their mount in the plan.
 #[derive(Debug, Default)]
 pub(super) struct BindSources {
-    mounts: SortedMap<usize, OwnedFd>,
+    mounts: BTreeMap<usize, OwnedFd>,
     /// The mounts are attached in the staging directory, and must be copied.
     is_staged: bool,
     /// `None` in a user namespace, from which the process cannot return.

@@ -9,7 +9,6 @@ use rustix::fs::Mode;
 use rustix::process::{
     DumpableBehavior, Signal, set_dumpable_behavior, set_parent_process_death_signal, setsid, umask,
 };
-use shoal_collections::IndirectSort;
 
 use super::command::Never;
 use super::prepared::PreparedProcess;
@@ -75,7 +74,7 @@ pub(super) fn run_child(
 
 /// Closes the parent's descriptors from `first` on, by number. Their owning values are never dropped in a child.
 pub(super) fn close_all_except(mut first: u32, mut keep: Vec<u32>) -> io::Result<()> {
-    keep.indirect_sort();
+    keep.sort();
     for number in keep {
         sys::close_descriptors_between(first, number)?;
         first = first.max(number + 1);

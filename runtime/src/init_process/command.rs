@@ -1,10 +1,9 @@
 //! Looks up and execs the command. Error messages match Docker's.
 
+use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-
-use shoal_collections::SortedSet;
 
 use crate::defaults;
 use crate::failure::{Stage, StartFailure};
@@ -26,7 +25,7 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
 
 /// Keeps the last value of each variable, and sets `HOME` if it is missing or empty.
 pub(super) fn environment(listed: &[String], home: &str) -> Vec<String> {
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     let last_values = listed.iter().rev().filter(|pair| names.insert(pair.split('=').next()));
     let mut environment: Vec<String> = last_values.filter(|pair| *pair != "HOME=").cloned().collect();
     environment.reverse();

@@ -6,7 +6,6 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use rustix::fs::OFlags;
-use shoal_collections::IndirectSort;
 
 use crate::failure::{Stage, StartFailure};
 use crate::init_process::failure::{AtStage, stage_failure};
@@ -110,7 +109,7 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
     }
     // Include the primary group, or a setgid program could drop a group that is used to deny access (CVE-2022-36109).
     groups.push(gid);
-    groups.indirect_sort();
+    groups.sort();
     groups.dedup();
     if groups.len() > GROUPS_MAX {
         return Err(format!("user {wanted} is in {} groups, more than {GROUPS_MAX}", groups.len()));

@@ -74,7 +74,7 @@ pub(crate) fn create_network_namespace(single: &SingleThread, user: &UserNamespa
 }
 
 /// The kernel pads the numbers, and sorts long maps.
-fn ranges_in(map: &str) -> shoal_collections::SortedSet<Vec<&str>> {
+fn ranges_in(map: &str) -> std::collections::BTreeSet<Vec<&str>> {
     map.lines().map(|line| line.split_whitespace().collect()).collect()
 }
 

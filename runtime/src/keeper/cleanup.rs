@@ -12,7 +12,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use shoal_collections::IndirectSort;
 
 use crate::apparmor;
 use crate::cgroup::{self, CgroupLocation};
@@ -41,7 +40,7 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
         .map_err(|source| KeepError::StateDirectory { path: directory.to_owned(), source })?;
 
     // Plugins stop last, because containers use their volumes until they exit.
-    running.indirect_sort_by_key(|process| (process.is_plugin, process.grace));
+    running.sort_by_key(|process| (process.is_plugin, process.grace));
     for group in running.chunk_by(|left, right| left.is_plugin == right.is_plugin) {
         let signalled = Instant::now();
         group.iter().for_each(|process| process.signal(process.stop_signal));

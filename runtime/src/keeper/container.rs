@@ -1,10 +1,9 @@
 //! The keeper's in-memory state for one container. An idle running container costs a few hundred bytes and about six
 //! descriptors.
 
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
-
-use shoal_collections::SortedMap;
 
 use crate::failure::Failure;
 use crate::keeper::attach::AttachedPipe;
@@ -110,7 +109,7 @@ pub(super) struct Streams {
     /// The output has exceeded the CPU limit, and a timer will resume it.
     pub(super) throttled: bool,
     pub(super) attached: Vec<AttachedPipe>,
-    pub(super) held: SortedMap<String, OwnedFd>,
+    pub(super) held: BTreeMap<String, OwnedFd>,
 }
 
 impl Streams {

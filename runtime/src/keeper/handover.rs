@@ -7,7 +7,7 @@
 //! Client connections and attached streams are closed, and exec processes are reaped without an event. They belong to
 //! the previous daemon, which has exited by the time its successor starts a takeover.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
 use std::ffi::{CStr, CString};
 use std::fs::{self, OpenOptions};
@@ -20,7 +20,6 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use crate::clock::boot_time;
 use crate::failure::Failure;
@@ -62,7 +61,7 @@ pub(super) struct ContainerHandover {
     /// When the grace period of a pending stop expires, as time since boot.
     pub(super) kill_at: Option<Duration>,
     #[serde(default)]
-    pub(super) held: SortedMap<String, RawFd>,
+    pub(super) held: BTreeMap<String, RawFd>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,10 +1,9 @@
 //! Facts about the host, detected once at startup.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
-
-use shoal_collections::SortedSet;
 
 use crate::apparmor;
 use crate::cgroup::{CgroupLocation, CgroupPlan, Hierarchy};
@@ -63,7 +62,7 @@ impl Host {
     /// Finds the existing cgroups with that prefix.
     pub(super) fn prefork_cgroups(&self) -> Vec<CgroupLocation> {
         let (parent, prefix) = (&self.facts.cgroup_parent, self.prefork_prefix());
-        let mut names = SortedSet::new();
+        let mut names = BTreeSet::new();
         for (directory, _) in &self.locate(parent).directories {
             // A hierarchy without the parent has none.
             let Ok(entries) = fs::read_dir(directory) else { continue };

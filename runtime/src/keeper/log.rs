@@ -185,13 +185,13 @@ fn rename_if_exists(from: &Path, to: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use proptest::prelude::*;
 
-    use shoal_collections::SortedMap;
-
     fn spec(directory: &Path, max_size: Option<u64>, max_files: u32) -> LogSpec {
-        LogSpec { path: directory.join("log"), max_size, max_files, attributes: SortedMap::new() }
+        LogSpec { path: directory.join("log"), max_size, max_files, attributes: BTreeMap::new() }
     }
 
     fn lines(path: &Path) -> Vec<(String, String)> {
@@ -208,7 +208,7 @@ mod tests {
     fn lines_match_docker_format() {
         let directory = tempfile::tempdir().unwrap();
         let mut log_spec = spec(directory.path(), None, 1);
-        log_spec.attributes = SortedMap::from([("a".to_owned(), "b".to_owned())]);
+        log_spec.attributes = BTreeMap::from([("a".to_owned(), "b".to_owned())]);
         let mut log = Log::open(&log_spec).unwrap();
         log.append(Stream::Stdout, b"say \"hi\"\nand", Timestamp(1_700_000_000_000_000_001)).unwrap();
         log.append(Stream::Stderr, b"oops\n", Timestamp(0)).unwrap();

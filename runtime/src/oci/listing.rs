@@ -6,7 +6,6 @@ use std::io::{self, ErrorKind, Write};
 use std::process::Command;
 
 use serde_json::{Value, json};
-use shoal_collections::IndirectSort;
 
 use crate::cgroup;
 use crate::oci::arguments::{Format, Global};
@@ -53,7 +52,7 @@ pub(super) fn list(global: &Global, format: Format, quiet: bool) -> Result<()> {
             directories.filter_map(|entry| ContainerId::new(entry.file_name().to_str()?).ok()).collect()
         }
     };
-    ids.indirect_sort();
+    ids.sort();
     let mut states = Vec::new();
     for id in ids {
         match Container::open(&global.root, id) {

@@ -1,6 +1,7 @@
 //! What is stored about a container between commands. Its status is not stored: it is derived from the kernel's state.
 //! A later release must be able to read the record of a running container.
 
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +11,6 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use crate::cgroup::{CgroupLocation, Scope};
 
@@ -21,7 +21,7 @@ pub(super) struct Record {
     pub(super) rootfs: PathBuf,
     /// In RFC 3339 format.
     pub(super) created: String,
-    pub(super) annotations: SortedMap<String, String>,
+    pub(super) annotations: BTreeMap<String, String>,
     pub(super) cgroup: CgroupLocation,
     pub(super) scope: Option<Scope>,
     /// If so, the kernel kills all other processes when the init process exits.

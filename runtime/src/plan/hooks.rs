@@ -1,10 +1,10 @@
 //! Plans a container's OCI hooks, and the JSON documents that they read.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shoal_collections::SortedMap;
 
 use super::path::require_absolute;
 use crate::failure::Failure;
@@ -99,7 +99,7 @@ impl HookPlan {
 pub(super) fn oci_state(
     id: &str,
     bundle: &Path,
-    annotations: &SortedMap<String, String>,
+    annotations: &BTreeMap<String, String>,
     status: &str,
     pid: u32,
 ) -> Value {

@@ -1,10 +1,10 @@
 //! The mounts and device nodes of a plan, in the kernel's terms, and the rules that apply to those of every container.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::path::{Target, is_below, normalize_target};
 use crate::cgroup::CgroupLocation;
@@ -137,7 +137,7 @@ pub(super) fn plan_devices(
     devices: impl IntoIterator<Item = PlannedDevice>,
     mounts: &[PlannedMount],
 ) -> Result<Vec<PlannedDevice>, Failure> {
-    let mut nodes = SortedMap::new();
+    let mut nodes = BTreeMap::new();
     for node in devices {
         let path = normalize_target(&node.path).ok_or_else(|| {
             Failure::invalid(field, node.path.display(), "use an absolute path in the container other than /")

@@ -2,8 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_collections::IndirectSort;
-
 use super::mount_steps::{
     HARDENED, IdMap, PlannedBind, PlannedDevice, PlannedFilesystem, PlannedKind, PlannedMount, cgroup_mounts,
     check_proc, propagation,
@@ -26,7 +24,7 @@ pub(super) fn plan_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Resu
         }
         requested.push(planned);
     }
-    requested.indirect_sort_by_key(|mount| mount.target.components().count());
+    requested.sort_by_key(|mount| mount.target.components().count());
     for index in 0..requested.len() {
         if let [outer, deeper @ ..] = &mut requested[index..]
             && let PlannedKind::Overlay(overlay) = &mut outer.kind

@@ -3,7 +3,7 @@
 //! A 32-bit call that the profile does not name gets the rules of the native call that does the same, so a profile that
 //! was written for 64-bit programs restricts 32-bit programs equally.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::seccomp::abi::{Abi, INDIRECT_ARGUMENTS, multiplexed, native_equivalent};
 use crate::seccomp::conditions::{FilterTarget, rule_applies};
@@ -20,14 +20,14 @@ pub(super) struct Leaf {
 
 /// A profile's applicable rules, by system call name.
 pub(super) struct Leaves<'a> {
-    by_name: SortedMap<&'a str, Leaf>,
+    by_name: BTreeMap<&'a str, Leaf>,
     pub(super) default: u32,
     native: Abi,
 }
 
 impl<'a> Leaves<'a> {
     pub(super) fn new(profile: &'a Profile, target: &FilterTarget) -> Self {
-        let mut by_name: SortedMap<&str, Leaf> = SortedMap::new();
+        let mut by_name: BTreeMap<&str, Leaf> = BTreeMap::new();
         for rule in profile.syscalls.iter().filter(|rule| rule_applies(rule, target)) {
             let verdict = verdict(rule.action, rule.errno_ret.or(profile.default_errno_ret));
             for name in rule.names.iter().chain(&rule.name) {
@@ -44,7 +44,7 @@ impl<'a> Leaves<'a> {
     }
 
     /// Returns the leaves of an ABI by system call number. Calls without one get the default.
-    pub(super) fn of(&self, abi: &Abi) -> SortedMap<u32, Leaf> {
+    pub(super) fn of(&self, abi: &Abi) -> BTreeMap<u32, Leaf> {
         let leaf = |name: &str| if abi.is_32_bit() { self.compat_leaf(name) } else { self.by_name.get(name).cloned() };
         abi.calls.iter().filter_map(|(name, number)| Some((*number, leaf(name)?))).collect()
     }

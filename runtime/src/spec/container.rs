@@ -1,10 +1,10 @@
 //! The top-level container spec, container IDs and namespaces. Sibling modules define the other parts.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use crate::defaults;
 use crate::seccomp::SeccompProfile;
@@ -44,7 +44,7 @@ pub struct ContainerSpec {
     /// Sysctl values by name, such as `net.core.somaxconn`. Only sysctls of namespaces that the container does not
     /// share with the host are accepted.
     #[serde(default)]
-    pub sysctls: SortedMap<String, String>,
+    pub sysctls: BTreeMap<String, String>,
     /// Paths hidden from the container.
     #[serde(default = "defaults::masked_paths")]
     pub masked_paths: Vec<PathBuf>,
@@ -100,7 +100,7 @@ impl ContainerSpec {
             writable_sysfs: false,
             writable_cgroups: false,
             shm_size: defaults::shm_size(),
-            sysctls: SortedMap::new(),
+            sysctls: BTreeMap::new(),
             masked_paths: defaults::masked_paths(),
             readonly_paths: defaults::readonly_paths(),
             seccomp: SeccompProfile::default(),

@@ -1,16 +1,16 @@
 //! OCI hooks: programs that run at fixed points of a container's lifecycle, with its state as JSON on standard input.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 /// A container's hooks and the state that they receive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hooks {
     /// An existing directory on the host. The runtime writes a `config.json` there, in which hooks look up the root.
     pub bundle: PathBuf,
-    pub annotations: SortedMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
     /// The hooks of one stage run in this order.
     pub hooks: Vec<Hook>,
 }

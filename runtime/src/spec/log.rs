@@ -1,9 +1,9 @@
 //! A container's log settings.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 /// A log in Docker's json-file format, with one object per line: `{"log":"...\n","stream":"stdout","time":"..."}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub struct LogSpec {
     /// The labels and environment variables that the user chose to log. If not empty, they are written on every line as
     /// `"attrs"`.
     #[serde(default)]
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 fn one() -> u32 {

@@ -1,10 +1,10 @@
 //! OCI hooks: their order, their namespaces, their input, and their failures.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
-use shoal_collections::SortedMap;
 use shoal_runtime::spec::{ContainerSpec, Hook, HookStage, Hooks};
 
 use crate::fixture::Fixture;
@@ -18,7 +18,7 @@ pub(crate) fn with_hooks(fixture: &Fixture, script: &str, hooks: &[(HookStage, &
         env: vec!["PATH=/bin:/usr/bin".to_owned(), format!("D={}", fixture.path("").display())],
         timeout_s: None,
     };
-    let annotations = SortedMap::from([("key".to_owned(), "value".to_owned())]);
+    let annotations = BTreeMap::from([("key".to_owned(), "value".to_owned())]);
     let hooks = Hooks { bundle: fixture.path("c"), annotations, hooks: hooks.iter().map(hook).collect() };
     ContainerSpec { hooks: Some(hooks), hostname: Some("inside".to_owned()), ..fixture.shell("c", script) }
 }

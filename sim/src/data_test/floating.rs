@@ -2,9 +2,9 @@
 
 mod lan;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ControlRequest, Departure, FloatingRole, HealthReport, HostRoute, NodeStatus, Rule,
@@ -37,7 +37,7 @@ fn pin(lan: &mut Lan, host: HostId) {
 fn addresses_avoid_the_leader_and_each_other_and_go_when_they_are_removed() {
     let mut lan = Lan::new(0);
     let holders = lan.float("198.51.100.9,198.51.100.10,2001:db8::9,2001:db8::a");
-    assert_eq!(holders.iter().collect::<SortedSet<_>>().len(), 4);
+    assert_eq!(holders.iter().collect::<BTreeSet<_>>().len(), 4);
     assert!(!holders.contains(&lan.leader()));
     assert_eq!(lan.float(ADDRESS), holders[..1]);
     assert_eq!(lan.swarm.tables().unwrap().floating_addresses().count(), 1);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
 use shoal_manager_core::store::StoreSnapshot;
 use shoal_manager_core::{RecoveryNode, RestoreNode, restore_backup};
 use shoal_proto::format::FormatVersion;
@@ -180,7 +179,7 @@ fn the_old_copy_is_used_if_the_target_is_given_up_before_the_start() {
         swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
         assert_eq!((swarm.writers(), swarm.newest_move().unwrap().phase), (vec![source], MovePhase::Abandoned));
         let mut expected = [format!("data-1 h{} db.1", source.0), format!("data-1 h{} db.1 left", target.0)];
-        expected.indirect_sort();
+        expected.sort();
         assert_eq!(swarm.records(), expected);
     }
 }

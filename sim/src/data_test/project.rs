@@ -1,9 +1,9 @@
 //! A stack whose services have homes, and the check that they all see the same data.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlReply, ControlRequest, HOME, Id, Mount, MountKind, Release, ReleasePolicy, ReleaseTarget,
@@ -18,8 +18,8 @@ use crate::network::HostId;
 #[derive(Debug, Default)]
 pub(super) struct SharedData {
     /// Each with its host and the time of its first write.
-    paths: SortedMap<String, (HostId, Timestamp)>,
-    seen: SortedSet<TaskId>,
+    paths: BTreeMap<String, (HostId, Timestamp)>,
+    seen: BTreeSet<TaskId>,
 }
 
 impl SharedData {
@@ -170,7 +170,7 @@ impl Project {
         let tasks = self.swarm.tables().unwrap().tasks();
         let running =
             tasks.filter(|task| task.status.state == TaskState::Running && task.desired == TaskState::Running);
-        let nodes: SortedSet<_> = running.filter_map(|task| task.node).collect();
+        let nodes: BTreeSet<_> = running.filter_map(|task| task.node).collect();
         self.swarm.world.hosts.iter().filter(|host| nodes.contains(&host.node)).map(|host| host.id.0).collect()
     }
 

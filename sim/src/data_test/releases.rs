@@ -6,7 +6,6 @@ mod programs;
 
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ControlError, ControlReply, ControlRequest, DEPENDS_ON, Id, OneOff, PortConfig, PortProtocol,
@@ -124,7 +123,7 @@ impl Releases {
         let services = self.swarm.tables().unwrap().services();
         let mut all: Vec<_> =
             services.map(|it| format!("{}={}", &it.spec.name[2..], it.spec.task.container.args[0])).collect();
-        all.indirect_sort();
+        all.sort();
         all.join(" ")
     }
 

@@ -1,9 +1,9 @@
 //! A swarm with the routed service `db`, and proxies that report generated traffic for the routes that their hosts have.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlRequest, LoadReport, ROUTE, RequestFault, RequestOutcome, RouteKey, RouteRecord, Service, ServiceId,
@@ -54,8 +54,8 @@ pub(super) struct Site {
     /// It sends no samples, like a node of an earlier release.
     pub(super) silent: Option<HostId>,
     /// The versions that have had ordinary traffic, through a route or a published port.
-    pub(super) served: SortedSet<String>,
-    splits: SortedMap<(usize, Version), TrafficSplit>,
+    pub(super) served: BTreeSet<String>,
+    splits: BTreeMap<(usize, Version), TrafficSplit>,
     elapsed: Duration,
 }
 
@@ -71,8 +71,8 @@ impl Site {
             millicores: 0,
             anonymous_volume: None,
             silent: None,
-            served: SortedSet::new(),
-            splits: SortedMap::new(),
+            served: BTreeSet::new(),
+            splits: BTreeMap::new(),
             elapsed: Duration::ZERO,
         };
         site.run(6);

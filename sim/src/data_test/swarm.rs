@@ -3,10 +3,10 @@
 //! Whatever runs writes all the time, and every write counts as acknowledged. A slot must therefore always find its last
 //! write to each volume, wherever that was.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Answer, Change, Output};
 use shoal_proto::format::FormatVersion;
@@ -44,15 +44,15 @@ pub(super) struct Observer {
     /// Counts the steps and reports of moves and data jobs that the workers have issued.
     pub(super) milestones: usize,
     /// The service and arguments of each task that a worker has created.
-    commands: SortedMap<TaskId, String>,
+    commands: BTreeMap<TaskId, String>,
     /// Those of each container that has started, in order.
     pub(super) starts: Vec<(TaskId, u64, String)>,
     /// The mounts of each task that a worker has created.
-    pub(super) mounts: SortedMap<TaskId, Vec<Mount>>,
+    pub(super) mounts: BTreeMap<TaskId, Vec<Mount>>,
     /// Whether each request of a manager's notifier has succeeded, by attempt. The test itself is client 0.
     pub(super) notifier_responses: Vec<(u64, bool)>,
     /// The managers whose store has changed in a way that wakes their notifier.
-    pub(super) alert_changes: SortedSet<HostId>,
+    pub(super) alert_changes: BTreeSet<HostId>,
     pub(super) floating: super::floating::Events,
 }
 
@@ -118,16 +118,16 @@ pub(super) struct Swarm {
     /// Names the case in failures.
     pub(super) case: String,
     /// The number of each slot's last write to each volume.
-    pub(super) acknowledged: SortedMap<(u64, String), u64>,
+    pub(super) acknowledged: BTreeMap<(u64, String), u64>,
     writes: u64,
     /// The number and the time of each write that a volume should have.
-    history: SortedMap<(u64, String), Vec<(u64, Timestamp)>>,
+    history: BTreeMap<(u64, String), Vec<(u64, Timestamp)>>,
     /// A restore or a failover has reported that it loses the writes to a volume since this time.
-    pub(super) reported_losses: SortedMap<(u64, String), Timestamp>,
+    pub(super) reported_losses: BTreeMap<(u64, String), Timestamp>,
     /// The data on disks that are not mounted, with their hosts.
     pub(super) unmounted: Vec<(HostId, String, Content)>,
     /// For a volume that a test has destroyed: the last write in its standby copy, which is now the last copy.
-    pub(super) survivors: SortedMap<(u64, String), u64>,
+    pub(super) survivors: BTreeMap<(u64, String), u64>,
     /// How often a task has started without such writes.
     pub(super) losses: usize,
     /// Two tasks of a slot may write to one volume, because an update has started the new one first.
@@ -232,12 +232,12 @@ impl Swarm {
         let mut swarm = Self {
             world,
             case: format!("seed {seed}, {case}"),
-            acknowledged: SortedMap::new(),
+            acknowledged: BTreeMap::new(),
             writes: 0,
-            history: SortedMap::new(),
-            reported_losses: SortedMap::new(),
+            history: BTreeMap::new(),
+            reported_losses: BTreeMap::new(),
             unmounted: Vec::new(),
-            survivors: SortedMap::new(),
+            survivors: BTreeMap::new(),
             losses: 0,
             allows_overlap: false,
             empty_starts: None,
@@ -300,10 +300,10 @@ impl Swarm {
         self.world.step();
         assert_eq!(self.world.scenario.violation, None, "{}", self.case);
         self.note_reported_losses();
-        let mut written = SortedSet::new();
+        let mut written = BTreeSet::new();
         for (host, mounts) in self.mounts() {
             let writable = mounts.iter().filter(|mount| mount.is_writable);
-            for key in writable.map(|mount| (mount.slot, mount.name.clone())).collect::<SortedSet<_>>() {
+            for key in writable.map(|mount| (mount.slot, mount.name.clone())).collect::<BTreeSet<_>>() {
                 let is_first = written.insert(key.clone());
                 assert!(is_first || self.allows_overlap, "{}: several writers of {key:?}", self.case);
             }
@@ -366,7 +366,7 @@ impl Swarm {
         for Host { agent, kernel, .. } in &mut self.world.hosts {
             let Some(agent) = agent else { continue };
             let mounts = kernel.containers.keys().filter_map(|task| kernel.data.mounts.get(task)).flatten();
-            let mut kept: SortedSet<String> = mounts.map(|mount| mount.name.clone()).collect();
+            let mut kept: BTreeSet<String> = mounts.map(|mount| mount.name.clone()).collect();
             kept.extend(kernel.data.records.values().flat_map(|stored| stored.record.subject.volumes()).cloned());
             let recorded = agent.core.assignments().local_volumes.iter();
             kept.extend(recorded.filter(|(_, volume)| volume.is_in_use).map(|(name, _)| name.clone()));

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, ServiceMode, ServiceSpec};
 
@@ -44,7 +43,7 @@ fn the_last_task_decides_before_and_after_the_upgrade() {
 
     upgrade(&mut swarm, [2]);
     let mut expected = [format!("data h{} db.1", home.0), format!("data h{} ", other.0)];
-    expected.indirect_sort();
+    expected.sort();
     assert_eq!(swarm.records(), expected);
     swarm.run_until("the kept task is deleted", |tables| tables.task_count() == 0);
     swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });

@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
 use shoal_manager_core::Input;
 use shoal_proto::model::Timestamp;
 
@@ -191,7 +190,7 @@ impl World<FaultTest> {
     /// Restarts all daemons one after another, managers last.
     fn upgrade(&mut self) {
         let mut hosts: Vec<HostId> = self.hosts.iter().map(|host| host.id).collect();
-        hosts.indirect_sort_by_key(|host| self.hosts[host.0].raft_id.is_some());
+        hosts.sort_by_key(|host| self.hosts[host.0].raft_id.is_some());
         let interval = self.rng.millis(20..400);
         for (position, host) in (0..).zip(hosts) {
             self.queue.schedule(interval * position, Event::Restart { host });

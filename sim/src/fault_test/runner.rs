@@ -6,8 +6,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use shoal_collections::IndirectSort;
-
 use super::{FaultMode, Violation, WorldConfig};
 use crate::world::World;
 
@@ -92,7 +90,7 @@ pub fn run_seeds(seeds: Range<u64>, fault_mode: FaultMode, on_result: impl Fn(&R
         }
     });
     let mut failed = failed.into_inner().unwrap_or_default();
-    failed.indirect_sort_by_key(|result| result.config.seed);
+    failed.sort_by_key(|result| result.config.seed);
     failed
 }
 

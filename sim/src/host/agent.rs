@@ -1,10 +1,9 @@
 //! A simulated worker process: the real core, its pending disk writes, its operations in progress, and its search for
 //! the leader.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::SessionId;
 use shoal_proto::model::{ImageGrant, NodeDescription, NodeId, Revision, TaskId, Timestamp};
 use shoal_worker_core::{Action, CoreConfig, PersistedState, PullId, StateUpdate, WorkerCore, WriteQueue};
@@ -19,19 +18,19 @@ pub(crate) struct AgentProcess {
     pub(crate) write_queue: WriteQueue,
     /// The record being written.
     pub(crate) saving: Option<StateUpdate>,
-    pub(crate) operations: SortedMap<u64, Action>,
+    pub(crate) operations: BTreeMap<u64, Action>,
     pub(crate) operations_started: u64,
     /// The state of moves that is lost with the process.
     pub(crate) transfers: super::moves::Transfers,
     /// The data jobs that have not been cancelled, each with the snapshot that it took when it began.
-    pub(crate) data_jobs: SortedMap<shoal_proto::model::DataJobId, Option<super::moves::Copies>>,
-    pub(crate) grants: SortedSet<ImageGrant>,
+    pub(crate) data_jobs: BTreeMap<shoal_proto::model::DataJobId, Option<super::moves::Copies>>,
+    pub(crate) grants: BTreeSet<ImageGrant>,
     /// The fetches for which the source has had a grant.
-    pub(crate) admitted_fetches: SortedSet<PullId>,
+    pub(crate) admitted_fetches: BTreeSet<PullId>,
     /// The last timer that the core requested, by the host's clock.
     pub(crate) timer: Option<Timestamp>,
     /// When each renewal that has not been granted was requested, by the host's clock.
-    pub(crate) lease_requests: SortedMap<u64, Timestamp>,
+    pub(crate) lease_requests: BTreeMap<u64, Timestamp>,
     /// The latest of those times among the granted renewals.
     pub(crate) lease_start: Timestamp,
     pub(crate) leader_search: LeaderSearch,
@@ -64,7 +63,7 @@ pub(crate) struct LiveSession {
     pub(crate) heartbeats: VecDeque<Option<u64>>,
     pub(crate) last_report: Option<u64>,
     /// The revision and the tasks with open requests that were last reported.
-    pub(crate) applied: (Revision, SortedSet<TaskId>),
+    pub(crate) applied: (Revision, BTreeSet<TaskId>),
     /// The volumes that were last reported.
     pub(crate) volumes: Option<shoal_proto::model::VolumeReport>,
 }
@@ -76,14 +75,14 @@ impl AgentProcess {
             core: WorkerCore::new(CoreConfig::new(node, NodeDescription::default()), saved),
             write_queue: WriteQueue::default(),
             saving: None,
-            operations: SortedMap::new(),
+            operations: BTreeMap::new(),
             operations_started: 0,
             transfers: super::moves::Transfers::new(),
-            data_jobs: SortedMap::new(),
-            grants: SortedSet::new(),
-            admitted_fetches: SortedSet::new(),
+            data_jobs: BTreeMap::new(),
+            grants: BTreeSet::new(),
+            admitted_fetches: BTreeSet::new(),
             timer: None,
-            lease_requests: SortedMap::new(),
+            lease_requests: BTreeMap::new(),
             lease_start: Timestamp::default(),
             leader_search: LeaderSearch {
                 attempt: 0,

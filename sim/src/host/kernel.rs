@@ -4,10 +4,10 @@
 //! Every operation is idempotent, like the real ones: an existing object is left as it is, and removing a missing one
 //! succeeds. A request that no correct worker would make is a [`Misuse`], which the checkers report.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, NetworkAssignment, NetworkId, Peers, PortConfig, PortProtocol, PublishMode,
     ServiceId, ServiceSet, TaskExit, TaskId, Timestamp,
@@ -19,15 +19,15 @@ use shoal_worker_core::{
 /// The state of one host below its daemon.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Kernel {
-    pub(crate) containers: SortedMap<TaskId, Container>,
-    pub(crate) endpoints: SortedMap<TaskId, EndpointPlan>,
-    pub(crate) networks: SortedMap<NetworkId, KernelNetwork>,
+    pub(crate) containers: BTreeMap<TaskId, Container>,
+    pub(crate) endpoints: BTreeMap<TaskId, EndpointPlan>,
+    pub(crate) networks: BTreeMap<NetworkId, KernelNetwork>,
     pub(crate) services: Option<Arc<ServiceSet>>,
     /// When the proxy's last request to each of its former backends ends, in simulated time.
-    pub(crate) open_requests: SortedMap<TaskId, Timestamp>,
+    pub(crate) open_requests: BTreeMap<TaskId, Timestamp>,
     /// The overlay attachments that standalone containers request. Those containers restart with their host.
-    pub(crate) attachments: SortedMap<AttachmentId, AttachmentSpec>,
-    pub(crate) images: SortedSet<String>,
+    pub(crate) attachments: BTreeMap<AttachmentId, AttachmentSpec>,
+    pub(crate) images: BTreeSet<String>,
     /// The saved state that a worker finds after being killed.
     pub(crate) written: PersistedState,
     /// The saved state that a worker finds after a power loss.
@@ -140,7 +140,7 @@ impl Kernel {
                 format!("endpoint of task {} created on network {}, which does not exist", plan.task, missing.network);
             return Err(Misuse(text));
         }
-        let wanted: SortedSet<_> = host_ports(plan).collect();
+        let wanted: BTreeSet<_> = host_ports(plan).collect();
         let others = self.endpoints.iter().filter(|(task, _)| **task != plan.task);
         if let Some(port) = others.flat_map(|(_, other)| host_ports(other)).find(|port| wanted.contains(port)) {
             return Ok(Err(temporary(format!("host port {}/{:?} is in use", port.0, port.1))));
@@ -173,7 +173,7 @@ impl Kernel {
             listen_delay: Duration::ZERO,
             has_health_check: false,
             at_most_one_service: None,
-            joined: SortedMap::new(),
+            joined: BTreeMap::new(),
         };
         self.containers.entry(task).or_insert(fresh);
         Ok(Ok(()))

@@ -1,8 +1,7 @@
 //! A simulated manager process: the real control plane, its pending outputs, and the requests that await a reply.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_manager_core::{AddressBook, ControlPlane, Input, Leadership, Member, Output, RequestId, SessionId};
 use shoal_proto::model::{Role, Timestamp};
 
@@ -25,20 +24,20 @@ pub(crate) struct ManagerProcess {
     pub(crate) members: Vec<Member>,
     pub(crate) address_book: AddressBook,
     /// The peers that the last message reached.
-    pub(crate) reachable: SortedSet<u64>,
+    pub(crate) reachable: BTreeSet<u64>,
     /// It has been a member. Once it no longer is, the process exits.
     pub(crate) was_member: bool,
     /// Since when leaders have continuously rejected it as a non-member.
     pub(crate) rejected_since: Option<Timestamp>,
     pub(crate) leadership: Leadership,
     pub(crate) requests: u64,
-    pub(crate) pending: SortedMap<RequestId, PendingRequest>,
+    pub(crate) pending: BTreeMap<RequestId, PendingRequest>,
     /// The workers' streams, each with the swarm information last sent on it.
-    pub(crate) streams: SortedMap<SessionId, Option<SwarmInfo>>,
+    pub(crate) streams: BTreeMap<SessionId, Option<SwarmInfo>>,
     /// The swarm information for workers may have changed.
     pub(crate) swarm_info_changed: bool,
     /// The peers reported as unreachable since the last tick.
-    pub(crate) unreachable: SortedSet<u64>,
+    pub(crate) unreachable: BTreeSet<u64>,
     /// The last wall-clock time given to the control plane.
     pub(crate) wall_clock: Timestamp,
 }
@@ -82,15 +81,15 @@ impl ManagerProcess {
             syncing: None,
             members: Vec::new(),
             address_book: AddressBook::new(own),
-            reachable: SortedSet::new(),
+            reachable: BTreeSet::new(),
             was_member: false,
             rejected_since: None,
             leadership: Leadership::Follower { leader: None },
             requests: 0,
-            pending: SortedMap::new(),
-            streams: SortedMap::new(),
+            pending: BTreeMap::new(),
+            streams: BTreeMap::new(),
             swarm_info_changed: false,
-            unreachable: SortedSet::new(),
+            unreachable: BTreeSet::new(),
             wall_clock: Timestamp::default(),
         };
         process.set_members(members);
@@ -125,7 +124,7 @@ impl ManagerProcess {
             Leadership::Follower { leader } => leader.as_ref().map(|leader| leader.raft_id),
         };
         let mut members: Vec<&Member> = self.members.iter().collect();
-        members.indirect_sort_by_key(|member| Some(member.raft_id) != leader);
+        members.sort_by_key(|member| Some(member.raft_id) != leader);
         members.into_iter().map(|member| member.address.clone()).collect()
     }
 

@@ -9,10 +9,10 @@ mod kernel;
 mod manager;
 pub(crate) mod moves;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{HeldImage, ImageDigest, NodeDescription, NodeId, Role, Timestamp};
 
 pub(crate) use agent::{AgentProcess, LiveSession};
@@ -53,7 +53,7 @@ pub(crate) struct Host {
     pub(crate) raft_id: Option<u64>,
     pub(crate) disk: Disk,
     /// The pinned images on its disk.
-    pub(crate) images: SortedMap<ImageDigest, HeldImage>,
+    pub(crate) images: BTreeMap<ImageDigest, HeldImage>,
     /// A firewall keeps other hosts from fetching images from it.
     pub(crate) is_port_blocked: bool,
     pub(crate) manager: Option<ManagerProcess>,
@@ -85,7 +85,7 @@ impl Host {
             attempt: 0,
             raft_id: None,
             disk: Disk::default(),
-            images: SortedMap::new(),
+            images: BTreeMap::new(),
             is_port_blocked: false,
             manager: None,
             agent: None,

@@ -1,7 +1,8 @@
 //! The local volumes and the state of moves on a simulated host. The data of a standalone container is one volume, named
 //! after the subject of its moves.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{
     DataIdentities, DataIdentity, DataJobId, MountKind, MoveId, MoveSubject, Task, TaskId, Timestamp,
 };
@@ -10,7 +11,7 @@ use shoal_worker_core::MoveRecord;
 use crate::network::HostId;
 
 /// The content of a volume: for each slot, the number of its last write. The key [`IDENTITY`] holds its identity.
-pub(crate) type Content = SortedMap<u64, u64>;
+pub(crate) type Content = BTreeMap<u64, u64>;
 
 pub(crate) const IDENTITY: u64 = u64::MAX;
 
@@ -21,7 +22,7 @@ pub(crate) fn identities(copies: &Copies) -> DataIdentities {
 }
 
 /// Volumes by name.
-pub(crate) type Copies = SortedMap<String, Content>;
+pub(crate) type Copies = BTreeMap<String, Content>;
 
 /// What is on the host's disk. All of it survives a power loss.
 #[derive(Debug, Clone, Default)]
@@ -33,12 +34,12 @@ pub(crate) struct HostData {
     /// The volumes that were removed on purpose.
     pub(crate) removed: Vec<DataIdentity>,
     /// The volumes of each task's container.
-    pub(crate) mounts: SortedMap<TaskId, Vec<VolumeMount>>,
+    pub(crate) mounts: BTreeMap<TaskId, Vec<VolumeMount>>,
     /// The standalone containers that run. They restart with their host.
-    pub(crate) standalone: SortedSet<String>,
-    pub(crate) records: SortedMap<MoveId, StoredMove>,
+    pub(crate) standalone: BTreeSet<String>,
+    pub(crate) records: BTreeMap<MoveId, StoredMove>,
     /// The standby copies and the restored ones.
-    pub(crate) staged: SortedMap<DataJobId, Copies>,
+    pub(crate) staged: BTreeMap<DataJobId, Copies>,
     /// The volumes that a restore or a failover has replaced, and the standby copies that have become volumes.
     pub(crate) set_aside: Vec<(String, Content)>,
     /// The backups that this host has made, each with its subject and time. Every host can read them at any time.
@@ -107,7 +108,7 @@ pub(crate) struct StoredMove {
 }
 
 /// The transfers that a worker process takes part in.
-pub(crate) type Transfers = SortedMap<MoveId, Transfer>;
+pub(crate) type Transfers = BTreeMap<MoveId, Transfer>;
 
 /// One end of a transfer.
 #[derive(Debug, Clone)]

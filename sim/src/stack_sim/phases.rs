@@ -1,8 +1,8 @@
 //! The phases of a stack simulation, and the results collected after each.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_manager_core::{dry_run, explain};
 use shoal_proto::model::{
     CANARY, ControlReply, ControlRequest, DomainSurvival, NodeId, NodeSpec, NodeState, Rollback, Service, ServiceId,
@@ -96,7 +96,7 @@ impl Runner {
         let mut left: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
         let mut chosen: Vec<HostId> =
             (0..count.min(left.len())).map(|_| left.remove(self.rng.index(left.len()))).collect();
-        chosen.indirect_sort();
+        chosen.sort();
         chosen
     }
 
@@ -106,11 +106,11 @@ impl Runner {
         let reply =
             self.send_request("the failure domains", |_| Some(ControlRequest::Survive { by: label.to_owned() }))?;
         let ControlReply::FailuresAnalyzed(survival) = reply else { return Ok(Default::default()) };
-        let host_ids: SortedMap<NodeId, HostId> = self.world.hosts.iter().map(|host| (host.node, host.id)).collect();
+        let host_ids: BTreeMap<NodeId, HostId> = self.world.hosts.iter().map(|host| (host.node, host.id)).collect();
         let hosts = |domain: &DomainSurvival| -> Vec<HostId> {
             let mut hosts: Vec<HostId> =
                 domain.hosts.iter().filter_map(|host| host_ids.get(&host.node)).copied().collect();
-            hosts.indirect_sort();
+            hosts.sort();
             hosts
         };
         let weight = |domain: &&DomainSurvival| {
@@ -165,8 +165,8 @@ impl Runner {
         })
     }
 
-    fn hosts_of(&self, service: ServiceId) -> SortedMap<String, u64> {
-        let mut hosts = SortedMap::new();
+    fn hosts_of(&self, service: ServiceId) -> BTreeMap<String, u64> {
+        let mut hosts = BTreeMap::new();
         for host in &self.world.hosts {
             let containers =
                 host.kernel.containers.values().filter(|it| it.is_running() && it.service == Some(service));

@@ -1,8 +1,8 @@
 //! Drives the world for a stack simulation: a passive scenario, and a runner that sends requests and waits.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Answer, Change, Output};
 use shoal_proto::model::{
@@ -30,7 +30,7 @@ pub(super) struct Runner {
     pub(super) rng: SimRng,
     /// In creation order.
     pub(super) services: Vec<(ServiceId, TaskCounts)>,
-    pub(super) lost: SortedSet<NodeId>,
+    pub(super) lost: BTreeSet<NodeId>,
     /// The store at the start of the current phase.
     last_tables: Tables,
     /// When the current phase started.
@@ -118,7 +118,7 @@ impl Runner {
             world,
             rng: own_rng,
             services: Vec::new(),
-            lost: SortedSet::new(),
+            lost: BTreeSet::new(),
             last_tables: Tables::default(),
             phase_started: now,
             last_change: now,
@@ -176,7 +176,7 @@ impl Runner {
 
     /// Updates each service's count from the containers that hosts actually run, not from the managers' view.
     pub(super) fn count(&mut self) {
-        let mut counts: SortedMap<ServiceId, u64> = SortedMap::new();
+        let mut counts: BTreeMap<ServiceId, u64> = BTreeMap::new();
         for host in &self.world.hosts {
             let running = host.kernel.containers.values().filter(|container| container.is_running());
             running.filter_map(|container| container.service).for_each(|id| *counts.entry(id).or_default() += 1);

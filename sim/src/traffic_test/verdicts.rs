@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
 use shoal_manager_core::traffic::judge::{Judge, Verdict};
 use shoal_proto::model::{RequestFault, RequestOutcome, Share, Side, TrafficSplit};
 
@@ -95,7 +94,7 @@ fn one_percent_more_errors_is_found_within_1500_requests() {
         let needed =
             |run: Run| if run.verdict == Verdict::RollBack("had more errors") { run.requests } else { u64::MAX };
         let mut requests: Vec<u64> = (0..RUNS).map(|seed| needed(traffic.run(seed))).collect();
-        requests.indirect_sort();
+        requests.sort();
         let missed = requests.iter().filter(|count| **count == u64::MAX).count();
         println!("{traffic:?}: median {}, 95% {}, missed {missed}", requests[500], requests[950]);
         assert!(requests[950] <= 1500);

@@ -1,10 +1,10 @@
 //! Runs the worker processes: startup, finding the leader, the session with it, and persisting worker state.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_manager_core::{CloseReason, SessionId};
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Departure, PathFaults, Timestamp};
 use shoal_worker_core::{Action, Input};
@@ -302,7 +302,7 @@ impl<S: Scenario> World<S> {
     /// answer too late.
     fn probe_peers(&mut self, host: HostId) {
         let starved = self.scenario.is_chaos() && self.rng.chance(20);
-        let (mut unreachable, mut daemon_away) = (SortedSet::new(), SortedSet::new());
+        let (mut unreachable, mut daemon_away) = (BTreeSet::new(), BTreeSet::new());
         for other in self.hosts.iter().filter(|other| other.id != host) {
             let daemon_answers = other.agent.is_some() && other.suspended_until <= self.queue.now();
             if starved || !self.network.connects(host, other.id) || !(daemon_answers || other.kernel.answers_probes()) {
@@ -312,7 +312,7 @@ impl<S: Scenario> World<S> {
             }
         }
         // A path with a low MTU affects only the reported status.
-        let low_mtu = if starved { self.hosts.iter().map(|other| other.node).collect() } else { SortedSet::new() };
+        let low_mtu = if starved { self.hosts.iter().map(|other| other.node).collect() } else { BTreeSet::new() };
         self.feed_agent(
             host,
             Input::PathFaults(PathFaults { unreachable, daemon_away, low_mtu, ..PathFaults::default() }),

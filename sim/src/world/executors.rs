@@ -1,8 +1,8 @@
 //! Simulates worker operations: how long they take, whether they fail, and their effect on the kernel.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{LEASE, Listening, TaskId, Timestamp};
 use shoal_worker_core::{Action, DataJobInput, Input, NetworkNamespace, Operation};
 
@@ -197,7 +197,7 @@ impl<S: Scenario> World<S> {
             | Action::SetPeers { network, .. } => return Some(Input::NetworkFailed { network: *network, failure }),
             Action::SetServices(_) => return Some(Input::ServicesFailed { failure }),
             Action::Verify { number } => {
-                return Some(Input::Verified { number: *number, outcome: Err(failure), traffic: SortedMap::new() });
+                return Some(Input::Verified { number: *number, outcome: Err(failure), traffic: BTreeMap::new() });
             }
             // This simulates a program that is slow to listen, which is not a failure.
             Action::AwaitPorts { task, ports, .. } => {
@@ -275,10 +275,10 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             result_input(*task, Operation::StartContainer, started, ready)?
         }
         Action::Verify { number } => {
-            Input::Verified { number: *number, outcome: Ok(Vec::new()), traffic: SortedMap::new() }
+            Input::Verified { number: *number, outcome: Ok(Vec::new()), traffic: BTreeMap::new() }
         }
         Action::AwaitPorts { task, .. } => {
-            Input::PortsAwaited { task: *task, closed: SortedSet::new(), listening: Listening::default() }
+            Input::PortsAwaited { task: *task, closed: BTreeSet::new(), listening: Listening::default() }
         }
         Action::RunPostStart { task, .. } => Input::PostStartDone { task: *task, failure: None },
         Action::StopContainer { task, .. } => {

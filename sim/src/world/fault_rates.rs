@@ -1,9 +1,8 @@
 //! Fault rates of a simulated cluster, and statistics of a run.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
-
-use shoal_collections::SortedSet;
 
 use crate::network::HostId;
 use crate::rng::SimRng;
@@ -20,7 +19,7 @@ pub(crate) struct FaultRates {
     /// The maximum latency of a disk write, in microseconds.
     sync_max: u64,
     /// Hosts whose disks are a hundred times slower than the others.
-    pub(crate) slow_disks: SortedSet<HostId>,
+    pub(crate) slow_disks: BTreeSet<HostId>,
     pub(crate) stats: RunStats,
 }
 
@@ -52,7 +51,7 @@ impl FaultRates {
             power_loss: 0,
             failures: 0,
             sync_max: 1_000,
-            slow_disks: SortedSet::new(),
+            slow_disks: BTreeSet::new(),
             stats: RunStats::default(),
         }
     }

@@ -6,9 +6,9 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::Output;
 use shoal_manager_core::store::Tables;
 use shoal_proto::model::{HeldImage, ImageDigest, ImageGrant, NodeId, Service, TaskSpec, TaskState};
@@ -24,9 +24,9 @@ use crate::scenario::Scenario;
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     is_down: bool,
-    lacks: SortedSet<ImageDigest>,
+    lacks: BTreeSet<ImageDigest>,
     /// How many downloads of each pinned image have begun.
-    downloads: SortedMap<ImageDigest, u32>,
+    downloads: BTreeMap<ImageDigest, u32>,
 }
 
 impl Registry {
@@ -58,7 +58,7 @@ impl<S: Scenario> World<S> {
     }
 
     /// Sets a worker's grants, and admits the hosts that are waiting for them.
-    pub(super) fn grant_images(&mut self, host: HostId, grants: SortedSet<ImageGrant>) {
+    pub(super) fn grant_images(&mut self, host: HostId, grants: BTreeSet<ImageGrant>) {
         let source = self.hosts[host.0].node;
         for other in &mut self.hosts {
             let (node, Some(agent)) = (other.node, &mut other.agent) else { continue };

@@ -1,6 +1,7 @@
 //! Simulates routed traffic: programs that are slow to listen, and requests that are open when a task leaves its route.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{Listening, Revision, ServiceSet, TaskId, TaskReport, TaskState, Timestamp};
 use shoal_worker_core::{Action, AdoptedState, Input};
 
@@ -43,7 +44,7 @@ impl<S: Scenario> World<S> {
         let now = self.queue.now();
         let host_state = &mut self.hosts[host.0];
         host_state.kernel.open_requests.retain(|_, end| *end > now);
-        let open: SortedSet<TaskId> = host_state.kernel.open_requests.keys().copied().collect();
+        let open: BTreeSet<TaskId> = host_state.kernel.open_requests.keys().copied().collect();
         let Some(session) = host_state.agent.as_mut().and_then(|agent| agent.session.as_mut()) else { return };
         let report = (revision.unwrap_or(session.applied.0), open);
         if report != session.applied {
@@ -71,6 +72,6 @@ impl Host {
     }
 }
 
-fn backends(services: &ServiceSet) -> Option<SortedSet<TaskId>> {
+fn backends(services: &ServiceSet) -> Option<BTreeSet<TaskId>> {
     Some(services.routes.as_ref()?.services().flat_map(|service| service.backends.keys().copied()).collect())
 }

@@ -5,7 +5,6 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
-use shoal_collections::IndirectSort;
 use tempfile::TempDir;
 
 /// Returns the absolute path of a fixture.
@@ -45,7 +44,7 @@ impl Host {
         for component in pattern.split('/') {
             paths = paths.iter().flat_map(|directory| matching(directory, component)).collect();
         }
-        paths.indirect_sort();
+        paths.sort();
         assert!(!paths.is_empty(), "no file matches {pattern}");
         paths.iter().map(|path| fs::read(path).expect("failed to read the file")).collect()
     }

@@ -6,6 +6,7 @@
 //! variants. It runs only while a format version is recorded.
 
 use std::any::type_name;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use serde::de::value::StrDeserializer;
@@ -13,7 +14,6 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde_json::{Error, Value, json};
-use shoal_collections::SortedMap;
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -69,7 +69,7 @@ fn literals(type_name: &str) -> Option<Vec<Value>> {
 
 #[derive(Default)]
 struct Generator {
-    enums: SortedMap<&'static str, Progress>,
+    enums: BTreeMap<&'static str, Progress>,
     /// The number of distinct variants generated so far.
     covered: usize,
 }

@@ -64,16 +64,12 @@ fn check_recursive_removal(source: &Source) -> Vec<String> {
 
 /// Each use of these with a new type compiles about a hundred functions.
 fn check_large_generics(source: &Source) -> Vec<String> {
-    let is_exempt = ["tests", "collections", "spawn"].iter().any(|directory| source.path.starts_with(directory));
+    let is_exempt = ["tests", "spawn"].iter().any(|directory| source.path.starts_with(directory));
     if is_exempt || source.is_test() {
         return Vec::new();
     }
-    let replacements = [
-        ("BTreeMap", "shoal_collections::SortedMap"),
-        ("BTreeSet", "shoal_collections::SortedSet"),
-        ("tokio::spawn(", "shoal_spawn::spawn"),
-        ("task::spawn_blocking", "shoal_spawn::spawn_blocking"),
-    ];
+    let replacements =
+        [("tokio::spawn(", "shoal_spawn::spawn"), ("task::spawn_blocking", "shoal_spawn::spawn_blocking")];
     let used = replacements.iter().filter(|(name, _)| source.without_tests().contains(name));
     used.map(|(name, replacement)| format!("uses {name}, which compiles slowly; use {replacement}")).collect()
 }

@@ -9,7 +9,6 @@ use std::path::Path;
 /// Each crate's directory and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("async-trait", &[]),
-    ("collections", &[]),
     ("fs", &[]),
     ("spawn", &[]),
     ("proto/template", &[]),
@@ -97,7 +96,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that may not use the shared crates for files and tasks, because they do no I/O. Every other crate may.
-const WITHOUT_IO: &[&str] = &["collections", "proto", "proto/template", "proto/syntax"];
+const WITHOUT_IO: &[&str] = &["proto", "proto/template", "proto/syntax"];
 
 /// The sans-I/O cores, which may not use those crates either.
 const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values", "ctl/compose", "ctl/plan"];
@@ -128,7 +127,6 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
         let is_allowed = |name: &str| match name {
-            "shoal-collections" => true,
             "shoal-async-trait" | "shoal-fs" | "shoal-spawn" => {
                 !WITHOUT_IO.contains(directory) && !CORES.contains(directory)
             }

@@ -8,7 +8,6 @@ use std::fmt;
 use std::io::{self, Read};
 use std::time::SystemTime;
 
-use shoal_collections::IndirectSort;
 use shoal_image::archive::{Entry, EntryKind, clean_path};
 use shoal_syntax::dockerignore::{self, Matcher};
 use shoal_syntax::human::byte_size;
@@ -67,7 +66,7 @@ impl Context {
             if node.item.entry.kind != EntryKind::Directory && !node.children.is_empty() {
                 return Err(malformed(&node.item.entry, "it has entries below it, but is not a directory"));
             }
-            node.children.indirect_sort();
+            node.children.sort();
         }
         Ok(context)
     }

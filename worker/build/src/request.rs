@@ -1,11 +1,11 @@
 //! What a caller gives the builder: the request, and the session that supplies files, secrets and credentials.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedMap;
 use shoal_engine::ContainerSpec;
 use shoal_image::{Platform, RegistryAuth};
 use shoal_proto::model::SensitiveBytes;
@@ -22,9 +22,9 @@ pub struct BuildRequest {
     pub dockerfile_name: String,
     /// The stage to build. `None` means the last one.
     pub target: Option<String>,
-    pub args: SortedMap<String, String>,
+    pub args: BTreeMap<String, String>,
     /// Added to the target stage's labels.
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// `None` means the host's platform, or that of a base image that exists for no other.
     pub platform: Option<Platform>,
     /// Pulls base images even if they are in the store.
@@ -37,7 +37,7 @@ pub struct BuildRequest {
     /// Local images whose steps may be reused. Those that do not exist are skipped.
     pub cache_from: Vec<String>,
     /// Replaces the stage or image of the same name in `FROM`, `COPY --from` and `RUN --mount`.
-    pub contexts: SortedMap<String, NamedContext>,
+    pub contexts: BTreeMap<String, NamedContext>,
     /// The network, extra hosts and limits of `RUN` steps. Without a network, they use the default bridge.
     pub container: ContainerSpec,
     /// Lets the Dockerfile use `RUN --network=host` although the build itself is not on the host's network.

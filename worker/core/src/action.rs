@@ -5,13 +5,13 @@
 //! `Report`. Otherwise actions run concurrently. Each `Pull`, network action and task action gets one input as its
 //! result.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentSet, AttachmentId, AttachmentSpec, DataJobAssignment, DataJobId, DataJobReports, FloatingRole,
     HostAttachment, ImageGrant, ImagePeer, ImageReport, Labels, MoveId, MoveReports, NetworkAssignment,
@@ -32,7 +32,7 @@ pub enum Action {
     PersistAssignments(Arc<AssignmentSet>),
     /// Persist the terminal states of all tasks, and the non-terminal states of those that a host shutdown interrupted.
     /// Only the last of several needs to reach the disk.
-    PersistEnded(Arc<SortedMap<TaskId, TaskStatus>>),
+    PersistEnded(Arc<BTreeMap<TaskId, TaskStatus>>),
     /// Pull an image. Result: `ImageReady` or `ImageFailed`.
     Pull {
         /// Echoed by the result.
@@ -50,7 +50,7 @@ pub enum Action {
         peer: ImagePeer,
     },
     /// Set the complete list of images that other nodes may fetch from this one.
-    GrantImages(SortedSet<ImageGrant>),
+    GrantImages(BTreeSet<ImageGrant>),
     /// Tell the leader which images this node has and needs. Issued only while a session is up.
     ReportImages(ImageReport),
     /// Cancel a pull or fetch that no task needs any more. Any result that still arrives is ignored.
@@ -75,16 +75,16 @@ pub enum Action {
     SetServices(Arc<ServiceSet>),
     /// Set the complete list of this host's floating addresses. The shell retries by itself, so there is no result.
     SetFloating {
-        roles: SortedMap<IpAddr, FloatingRole>,
+        roles: BTreeMap<IpAddr, FloatingRole>,
         /// Those that it announces to its neighbours.
-        announced: SortedSet<IpAddr>,
+        announced: BTreeSet<IpAddr>,
     },
     /// Probe these hosts periodically for reachability and path MTU. Result: `PathFaults`, whenever the faults change.
     Probe {
         /// The network to probe on. Without one, incoming probes are not answered either.
         network: Option<NetworkId>,
         /// The complete list of hosts to probe.
-        hosts: SortedMap<NodeId, ProbedHost>,
+        hosts: BTreeMap<NodeId, ProbedHost>,
     },
     /// Compare the kernel state with the desired state and repair it. Result: `Verified`.
     Verify {
@@ -101,7 +101,7 @@ pub enum Action {
         /// The image as identified by `ImageReady`.
         image: String,
         namespace: NetworkNamespace,
-        #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         joined: JoinedTasks,
         /// The container's secrets and configs.
         files: Vec<ContainerFile>,
@@ -120,7 +120,7 @@ pub enum Action {
     /// Wait until each of these TCP ports has a listener in a task's network namespace. Result: `PortsAwaited`.
     AwaitPorts {
         task: TaskId,
-        ports: SortedSet<u16>,
+        ports: BTreeSet<u16>,
         /// The timeout, after which the result names the closed ports.
         limit: Duration,
     },
@@ -164,7 +164,7 @@ pub enum Action {
     ReportPathFaults(PathFaults),
     /// Send the leader the complete set of overlay attachments that standalone containers request.
     #[serde(rename = "TellGuests")]
-    ReportAttachments(SortedMap<AttachmentId, AttachmentSpec>),
+    ReportAttachments(BTreeMap<AttachmentId, AttachmentSpec>),
     /// Send the leader the result of the verification that it requested.
     #[serde(rename = "TellVerified")]
     ReportVerification(Verification),
@@ -221,7 +221,7 @@ pub struct EndpointPlan {
     /// The interfaces on node-local networks, which follow those.
     pub per_host: Vec<HostAttachment>,
     /// The spec's interface options, by network.
-    pub options: SortedMap<NetworkId, Labels>,
+    pub options: BTreeMap<NetworkId, Labels>,
     /// Whether to add an interface on the gateway bridge for egress.
     pub bridge: bool,
     /// Ports in host mode.
@@ -242,7 +242,7 @@ pub enum NetworkNamespace {
 }
 
 /// The tasks whose namespaces a container joins, by their services' names in `shoal.namespaces`.
-pub type JoinedTasks = SortedMap<String, TaskId>;
+pub type JoinedTasks = BTreeMap<String, TaskId>;
 
 impl fmt::Display for PullId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -315,7 +315,7 @@ impl fmt::Display for Action {
     }
 }
 
-fn write_ended(out: &mut fmt::Formatter<'_>, ended: &SortedMap<TaskId, TaskStatus>) -> fmt::Result {
+fn write_ended(out: &mut fmt::Formatter<'_>, ended: &BTreeMap<TaskId, TaskStatus>) -> fmt::Result {
     let terminated = ended.values().filter(|status| status.state.is_terminal()).count();
     write!(out, "persist {terminated} terminated")?;
     if terminated < ended.len() {

@@ -4,9 +4,9 @@
 //! The shell manages the containers and supplies the requests. Invariant: a network is not removed while one of them is
 //! attached.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{AssignmentSet, AttachmentId, AttachmentSpec, NetworkId, StandaloneAttachment};
 
 use crate::Action;
@@ -14,14 +14,14 @@ use crate::Action;
 /// The requested attachments and the leader's copy of them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Attachments {
-    requested: SortedMap<AttachmentId, AttachmentSpec>,
+    requested: BTreeMap<AttachmentId, AttachmentSpec>,
     /// The leader's copy in this session; `None` until the leader has sent it.
-    reported: Option<SortedMap<AttachmentId, AttachmentSpec>>,
+    reported: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
 }
 
 impl Attachments {
     /// Replaces the complete set of requests.
-    pub(crate) fn set_requests(&mut self, requests: SortedMap<AttachmentId, AttachmentSpec>) {
+    pub(crate) fn set_requests(&mut self, requests: BTreeMap<AttachmentId, AttachmentSpec>) {
         self.requested = requests;
     }
 
@@ -31,7 +31,7 @@ impl Attachments {
     }
 
     /// Returns the report to send if the leader's copy differs. `assigned` is the leader's initial copy.
-    pub(crate) fn report(&mut self, assigned: &SortedMap<AttachmentId, StandaloneAttachment>) -> Option<Action> {
+    pub(crate) fn report(&mut self, assigned: &BTreeMap<AttachmentId, StandaloneAttachment>) -> Option<Action> {
         let first = || assigned.iter().map(|(id, attachment)| (*id, attachment.spec.clone())).collect();
         let reported = self.reported.get_or_insert_with(first);
         if *reported == self.requested {
@@ -48,8 +48,8 @@ impl Attachments {
 }
 
 /// Returns the DNS names of the local and remote standalone containers on this host's networks.
-pub(crate) fn attachment_names(set: &AssignmentSet) -> SortedMap<(NetworkId, IpAddr), Vec<String>> {
-    let mut found = SortedMap::new();
+pub(crate) fn attachment_names(set: &AssignmentSet) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
+    let mut found = BTreeMap::new();
     set.peers.iter().filter(|(_, peer)| !peer.standalone_names.is_empty()).for_each(|((network, _), peer)| {
         found.extend(peer.standalone_names.iter().map(|(address, names)| ((network, *address), names.clone())));
     });

@@ -16,9 +16,9 @@ mod services;
 mod shutdown;
 mod steps;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AssignmentSet, NetworkId, PeerFault, Revision, RouteTable, SecretOrConfigId, TaskId, TaskReport,
@@ -57,15 +57,15 @@ pub struct WorkerCore {
     leader_version: Option<FormatVersion>,
     /// The last revision reported as applied in this session.
     applied: Option<Revision>,
-    ended: Arc<SortedMap<TaskId, TaskStatus>>,
+    ended: Arc<BTreeMap<TaskId, TaskStatus>>,
     /// Whether the existing containers have been adopted.
     adopted: bool,
     is_shutting_down: bool,
-    tasks: SortedMap<TaskId, TaskMachine>,
+    tasks: BTreeMap<TaskId, TaskMachine>,
     /// The tasks that join namespaces of other tasks.
-    joiners: SortedSet<TaskId>,
+    joiners: BTreeSet<TaskId>,
     /// The tasks that wait for an earlier task of their slot, and so are stepped whenever any task has changed.
-    successors: SortedSet<TaskId>,
+    successors: BTreeSet<TaskId>,
     images: Images,
     datapath: DataPath,
     floating: Floating,
@@ -96,9 +96,9 @@ impl WorkerCore {
             ended: saved.ended,
             adopted: false,
             is_shutting_down: false,
-            tasks: SortedMap::new(),
-            joiners: SortedSet::new(),
-            successors: SortedSet::new(),
+            tasks: BTreeMap::new(),
+            joiners: BTreeSet::new(),
+            successors: BTreeSet::new(),
             images: Images::default(),
             datapath: DataPath::default(),
             floating: Floating::default(),

@@ -3,10 +3,10 @@
 //! A job begins only once a quorum has confirmed the session's leader, because a deposed one may assign work that is
 //! obsolete. It continues without a session, so a change of leader does not interrupt a backup.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     DataJobAssignment, DataJobId, DataJobReport, DataJobReports, DataJobSuccess, MoveProgress, Timestamp,
 };
@@ -25,7 +25,7 @@ pub enum DataJobInput {
 /// The data jobs that this node has been assigned, or is still cancelling.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataJobs {
-    jobs: SortedMap<DataJobId, Job>,
+    jobs: BTreeMap<DataJobId, Job>,
     /// What the leader has been told in this session.
     reported: DataJobReports,
 }
@@ -50,7 +50,7 @@ enum State {
 
 impl DataJobs {
     /// Applies the jobs of an assignment diff, in which `None` withdraws a job.
-    pub(crate) fn assign(&mut self, is_full: bool, jobs: SortedMap<DataJobId, Option<Arc<DataJobAssignment>>>) {
+    pub(crate) fn assign(&mut self, is_full: bool, jobs: BTreeMap<DataJobId, Option<Arc<DataJobAssignment>>>) {
         if is_full {
             self.reported.clear();
             self.jobs.values_mut().for_each(|job| job.assignment = None);

@@ -4,9 +4,9 @@
 //! The task machines own the endpoints. They query this module for whether their networks exist and whether they still
 //! receive new connections. Invariant: at most one operation per network, and one service update, is in progress.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AssignmentSet, NetworkAssignment, NetworkId, Peers, ServiceId, ServiceSet, TaskId, Timestamp,
 };
@@ -17,7 +17,7 @@ use crate::{Action, CoreLimits};
 /// The desired and the applied state of the data path.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DataPath {
-    networks: SortedMap<NetworkId, NetworkMachine>,
+    networks: BTreeMap<NetworkId, NetworkMachine>,
     services: Services,
 }
 

@@ -4,9 +4,9 @@
 //! announces it. A session can be dead or with a deposed leader without the node knowing, so a holder that hears another
 //! falls silent until a quorum has confirmed its leader. The rightful holder therefore announces last.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{FloatingRole, Timestamp};
 
@@ -14,23 +14,23 @@ use crate::{Action, CoreLimits};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Floating {
-    roles: SortedMap<IpAddr, FloatingRole>,
+    roles: BTreeMap<IpAddr, FloatingRole>,
     /// Whether `roles` came from this session's leader.
     is_current: bool,
     /// The addresses that another host has announced since the leader was last confirmed.
-    contested: SortedSet<IpAddr>,
+    contested: BTreeSet<IpAddr>,
     /// The fields of the last `SetFloating`.
-    applied: SortedMap<IpAddr, FloatingRole>,
-    announced: SortedSet<IpAddr>,
+    applied: BTreeMap<IpAddr, FloatingRole>,
+    announced: BTreeSet<IpAddr>,
     /// The addresses that the kernel had at startup, until the first step.
-    found: SortedSet<IpAddr>,
+    found: BTreeSet<IpAddr>,
     shutdown_began: Option<Timestamp>,
     /// Until when a host shutdown waits for the addresses to move.
     handover_deadline: Option<Timestamp>,
 }
 
 impl Floating {
-    pub(crate) fn adopt(&mut self, found: SortedSet<IpAddr>) {
+    pub(crate) fn adopt(&mut self, found: BTreeSet<IpAddr>) {
         self.roles = found.iter().map(|address| (*address, FloatingRole::Hold { previous: None })).collect();
         self.found = found;
     }
@@ -39,7 +39,7 @@ impl Floating {
     pub(crate) fn assign(
         &mut self,
         is_full: bool,
-        roles: SortedMap<IpAddr, Option<FloatingRole>>,
+        roles: BTreeMap<IpAddr, Option<FloatingRole>>,
         leader: Option<FormatVersion>,
     ) {
         if leader.is_some_and(|version| version < FormatVersion::V15) {
@@ -97,7 +97,7 @@ impl Floating {
         });
         let may_announce = |address: &IpAddr| self.is_current && !self.contested.contains(address);
         let held = roles.keys().copied().filter(|address| is_holder(roles.get(address)));
-        let announced: SortedSet<IpAddr> = held.filter(may_announce).collect();
+        let announced: BTreeSet<IpAddr> = held.filter(may_announce).collect();
 
         let is_handing_over = roles.values().any(|role| *role == FloatingRole::HandOver);
         let wait = if is_handing_over { limits.handover_max } else { limits.handover_start };

@@ -1,6 +1,7 @@
 //! The images that this host can serve, and the bounded selection of them that the leader is told about.
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{AssignmentSet, HeldImage, ImageDigest, Platform, REPORTED_IMAGES_MAX};
 
 /// The image store's contents, as last reported by the shell.
@@ -9,9 +10,9 @@ pub(crate) struct Holdings {
     /// Newest first.
     images: Vec<(ImageDigest, HeldImage)>,
     /// Images that local tasks can use but that cannot be served to peers. They are not reported to the leader.
-    pub(crate) unservable: SortedSet<ImageDigest>,
+    pub(crate) unservable: BTreeSet<ImageDigest>,
     /// The selection that was last sent in this session.
-    reported: Option<SortedMap<ImageDigest, HeldImage>>,
+    reported: Option<BTreeMap<ImageDigest, HeldImage>>,
     is_stale: bool,
 }
 
@@ -45,16 +46,16 @@ impl Holdings {
     }
 
     /// Returns the selection if the leader does not have it: the images in the assignments, then the newest others.
-    pub(crate) fn take_report(&mut self, assignments: &AssignmentSet) -> Option<SortedMap<ImageDigest, HeldImage>> {
+    pub(crate) fn take_report(&mut self, assignments: &AssignmentSet) -> Option<BTreeMap<ImageDigest, HeldImage>> {
         if !std::mem::take(&mut self.is_stale) && self.reported.is_some() {
             return None;
         }
         let of_tasks = assignments.tasks.values().flat_map(|assigned| assigned.images());
-        let used: SortedSet<ImageDigest> =
+        let used: BTreeSet<ImageDigest> =
             of_tasks.chain(&assignments.kept_images).filter_map(|image| ImageDigest::of_reference(image)).collect();
         let mut ranked: Vec<_> = self.images.iter().collect();
-        ranked.indirect_sort_by_key(|(digest, _)| !used.contains(digest));
-        let selection: SortedMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
+        ranked.sort_by_key(|(digest, _)| !used.contains(digest));
+        let selection: BTreeMap<_, _> = ranked.into_iter().take(REPORTED_IMAGES_MAX).cloned().collect();
         if self.reported.as_ref() == Some(&selection) {
             return None;
         }

@@ -4,7 +4,8 @@
 //! [`Search`] and the leader chooses its sources. Any other pull goes straight to the image store. The tasks handle the
 //! result.
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentSet, HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImageReport, ImageRequest, ImageSource, PeerFault,
@@ -20,14 +21,14 @@ use crate::{Action, CoreConfig, CoreLimits, Failure, FailureKind, PullId};
 /// The pulls in progress, and this host's part in the distribution of images.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Images {
-    pulls: SortedMap<PullId, Pull>,
+    pulls: BTreeMap<PullId, Pull>,
     last_pull: u64,
     last_attempt: u64,
     /// `None` until the shell has listed the images.
     holdings: Option<Holdings>,
     /// The requests that were last sent in this session.
-    requested: SortedMap<ImageDigest, ImageRequest>,
-    grants: SortedSet<ImageGrant>,
+    requested: BTreeMap<ImageDigest, ImageRequest>,
+    grants: BTreeSet<ImageGrant>,
     /// The held images or the images to keep may have changed.
     are_spares_stale: bool,
     session_ended_at: Timestamp,
@@ -39,7 +40,7 @@ struct Pull {
     image: String,
     credentials: Option<PullCredentials>,
     /// Empty for a spare copy.
-    waiting: SortedSet<TaskId>,
+    waiting: BTreeSet<TaskId>,
     search: Option<Search>,
 }
 
@@ -111,7 +112,7 @@ impl Images {
     }
 
     /// Returns the tasks that wait for a pull.
-    pub(crate) fn waiting(&self, id: PullId) -> SortedSet<TaskId> {
+    pub(crate) fn waiting(&self, id: PullId) -> BTreeSet<TaskId> {
         self.pulls.get(&id).map(|pull| pull.waiting.clone()).unwrap_or_default()
     }
 
@@ -121,7 +122,7 @@ impl Images {
     }
 
     /// Removes a pull that has ended, and returns the tasks that waited for it.
-    pub(crate) fn finish(&mut self, id: PullId) -> SortedSet<TaskId> {
+    pub(crate) fn finish(&mut self, id: PullId) -> BTreeSet<TaskId> {
         self.pulls.remove(&id).map(|pull| pull.waiting).unwrap_or_default()
     }
 
@@ -170,7 +171,7 @@ impl Images {
     }
 
     /// Records the images that local tasks can use, but that cannot be served to peers.
-    pub(crate) fn set_unservable(&mut self, digests: SortedSet<ImageDigest>) {
+    pub(crate) fn set_unservable(&mut self, digests: BTreeSet<ImageDigest>) {
         self.holdings.get_or_insert_default().unservable = digests;
         self.are_spares_stale = true;
     }
@@ -185,11 +186,11 @@ impl Images {
     pub(crate) fn reset_session(&mut self, out: &mut Outputs) {
         self.holdings.iter_mut().for_each(Holdings::reset_session);
         self.session_ended_at = out.now;
-        self.set_grants(SortedSet::new(), out);
+        self.set_grants(BTreeSet::new(), out);
     }
 
     /// Tells the shell which peers may fetch which images, if that has changed.
-    pub(crate) fn set_grants(&mut self, grants: SortedSet<ImageGrant>, out: &mut Outputs) {
+    pub(crate) fn set_grants(&mut self, grants: BTreeSet<ImageGrant>, out: &mut Outputs) {
         if self.grants != grants {
             self.grants.clone_from(&grants);
             out.actions.push(Action::GrantImages(grants));
@@ -286,7 +287,7 @@ impl Images {
     /// Makes the pulls of spare copies match the images that this host must keep and lacks.
     fn update_spares(&mut self, context: &ImageContext<'_>, out: &mut Outputs) {
         let Some(holdings) = &self.holdings else { return };
-        let mut lacking: SortedMap<&String, ImageDigest> = SortedMap::new();
+        let mut lacking: BTreeMap<&String, ImageDigest> = BTreeMap::new();
         if !context.is_shutting_down {
             for image in &context.assignments.kept_images {
                 if let Some(digest) = ImageDigest::of_reference(image)
@@ -307,7 +308,7 @@ impl Images {
         for (image, digest) in lacking {
             let id = self.new_pull_id();
             let search = Some(self.new_search(digest, true, out.now));
-            self.pulls.insert(id, Pull { image: image.clone(), credentials: None, waiting: SortedSet::new(), search });
+            self.pulls.insert(id, Pull { image: image.clone(), credentials: None, waiting: BTreeSet::new(), search });
         }
     }
 
@@ -317,8 +318,8 @@ impl Images {
         let held = self.holdings.as_mut()?.take_report(assignments);
         let searches = self.pulls.values().filter_map(|pull| Some((pull.search.as_ref()?, pull.is_spare())));
         let mut due: Vec<_> = searches.filter(|(search, is_spare)| !is_spare || search.since <= now).collect();
-        due.indirect_sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
-        let mut requests = SortedMap::new();
+        due.sort_by_key(|(search, is_spare)| (search.is_waiting(), *is_spare));
+        let mut requests = BTreeMap::new();
         for (search, _) in due.into_iter().take(REPORTED_IMAGES_MAX) {
             requests.entry(search.digest).or_insert_with(|| search.request.clone());
         }

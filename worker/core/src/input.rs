@@ -3,10 +3,10 @@
 //! The state machines decide how to react. Any input may arrive late, twice or never, and the core ignores results that
 //! it is not waiting for. A result identifies the same task or pull as its action.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, AttachmentSpec, DataJobId, HeldImage, ImageDigest, ImagePlan, Listening, NetworkId,
@@ -39,7 +39,7 @@ pub enum Input {
     /// The networks that a previous process left in the kernel. Unwanted ones are removed. Sent before `Adopted`.
     NetworksFound(Vec<NetworkId>),
     /// The floating addresses that a previous process left in the kernel. Sent before `Adopted` and any assignments.
-    FloatingFound(SortedSet<IpAddr>),
+    FloatingFound(BTreeSet<IpAddr>),
     /// Another host has announced a floating address that this one has.
     FloatingHeard(IpAddr),
     /// All of this worker's containers that were found at startup. Sent once; no task is touched before it.
@@ -72,7 +72,7 @@ pub enum Input {
     ImagesHeld(Vec<(ImageDigest, HeldImage)>),
     /// All images that this host can run but not serve, because an earlier release stored them without their archives.
     /// Sent after `ImagesHeld`, whenever they change.
-    ImagesUnservable(SortedSet<ImageDigest>),
+    ImagesUnservable(BTreeSet<ImageDigest>),
     /// This session's leader has sent new instructions about images.
     ImagePlan(ImagePlan),
     /// `EnsureNetwork` is done.
@@ -103,7 +103,7 @@ pub enum Input {
     /// All overlay attachments that this host's standalone containers request. Sent before `Adopted` and whenever they
     /// change.
     #[serde(rename = "Guests")]
-    AttachmentRequests(SortedMap<AttachmentId, AttachmentSpec>),
+    AttachmentRequests(BTreeMap<AttachmentId, AttachmentSpec>),
     /// `Verify` is done.
     Verified {
         /// The number from `Verify`.
@@ -111,7 +111,7 @@ pub enum Input {
         /// One line for each difference that was repaired, or the reason why verification failed.
         outcome: Result<Vec<String>, Failure>,
         /// The traffic counters of each task that has its own network namespace.
-        traffic: SortedMap<TaskId, TaskTraffic>,
+        traffic: BTreeMap<TaskId, TaskTraffic>,
     },
     /// `CreateEndpoint` is done.
     EndpointReady {
@@ -166,7 +166,7 @@ pub enum Input {
         task: TaskId,
         /// The ports that had no listener at the timeout.
         #[serde(rename = "silent")]
-        closed: SortedSet<u16>,
+        closed: BTreeSet<u16>,
         /// The IP families on which the other ports are open.
         #[serde(default)]
         listening: Listening,
@@ -261,7 +261,7 @@ pub struct AdoptedContainer {
     pub state: AdoptedState,
     /// Its endpoint, if that still exists.
     pub endpoint: Option<EndpointInfo>,
-    #[serde(default, skip_serializing_if = "SortedMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub joined: crate::JoinedTasks,
 }
 

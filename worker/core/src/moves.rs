@@ -11,9 +11,9 @@ mod step;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{MoveAssignment, MoveId, MovePhase, MoveReports, NodeId, Task, Timestamp};
 
 use crate::{Action, CoreLimits, Input};
@@ -23,7 +23,7 @@ pub use step::{MoveInput, MoveRecord, MoveStage, MoveStep};
 /// All moves in which this node is the source or the target.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Moves {
-    machines: SortedMap<MoveId, MoveMachine>,
+    machines: BTreeMap<MoveId, MoveMachine>,
     session: SessionState,
 }
 
@@ -47,7 +47,7 @@ impl Moves {
     }
 
     /// Applies the moves of an assignment diff for the node `own`.
-    pub(crate) fn assign(&mut self, own: NodeId, is_full: bool, moves: SortedMap<MoveId, Option<Arc<MoveAssignment>>>) {
+    pub(crate) fn assign(&mut self, own: NodeId, is_full: bool, moves: BTreeMap<MoveId, Option<Arc<MoveAssignment>>>) {
         if is_full {
             self.session.has_assignments = true;
             self.machines.values_mut().for_each(|machine| machine.assignment = None);

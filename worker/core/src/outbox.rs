@@ -4,18 +4,18 @@
 //! It stores no statuses. A report contains the status at the time of sending, which coalesces changes. Reports are
 //! idempotent, so each session starts by reporting everything.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{TaskId, Timestamp};
 
 /// The tasks whose status must be reported.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outbox {
     connected: bool,
-    changed: SortedSet<TaskId>,
+    changed: BTreeSet<TaskId>,
     /// The tasks reported in this session but not acknowledged, with the report's sequence number.
-    sent: SortedMap<TaskId, u64>,
+    sent: BTreeMap<TaskId, u64>,
     sent_at: Timestamp,
     sequence: u64,
 }
@@ -68,7 +68,7 @@ impl Outbox {
     }
 
     /// Takes the tasks to report now, with the report's sequence number.
-    pub(crate) fn take(&mut self, now: Timestamp) -> Option<(u64, SortedSet<TaskId>)> {
+    pub(crate) fn take(&mut self, now: Timestamp) -> Option<(u64, BTreeSet<TaskId>)> {
         if !self.connected || self.changed.is_empty() {
             return None;
         }

@@ -1,6 +1,7 @@
 //! The output buffer of one call of the core.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{TaskId, Timestamp};
 
 use crate::Action;
@@ -10,7 +11,7 @@ use crate::Action;
 pub(crate) struct Outputs {
     pub(crate) now: Timestamp,
     /// Tasks that may have a next step.
-    pub(crate) touched: SortedSet<TaskId>,
+    pub(crate) touched: BTreeSet<TaskId>,
     pub(crate) ended_changed: bool,
     pub(crate) services_changed: bool,
     pub(crate) actions: Vec<Action>,

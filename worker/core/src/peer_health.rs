@@ -4,10 +4,10 @@
 //! bounded number of its successors in the ring of node IDs, so every host has the same number of watchers. The leader
 //! distributes their reports. The path MTU is probed for all hosts.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{NetworkId, NodeId, PathFaults, PeerEndpoints, Peers};
 
 use crate::{Action, ProbedHost};
@@ -16,7 +16,7 @@ use crate::{Action, ProbedHost};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerHealth {
     /// The targets of the last `Probe` action.
-    probed: Option<(NetworkId, SortedMap<NodeId, ProbedHost>)>,
+    probed: Option<(NetworkId, BTreeMap<NodeId, ProbedHost>)>,
     /// The ingress network and peers from which those targets were computed.
     mesh: Option<(NetworkId, Arc<Peers>)>,
     faults: PathFaults,
@@ -78,7 +78,7 @@ impl PeerHealth {
     /// one. If a host `needs_daemon` to carry the traffic, it is also unreachable while its daemon is away.
     pub(crate) fn remove_unreachable<K: Ord, V>(
         &self,
-        backends: &mut SortedMap<K, V>,
+        backends: &mut BTreeMap<K, V>,
         needs_daemon: impl Fn(NodeId) -> bool,
         node: impl Fn(&V) -> NodeId,
     ) {
@@ -101,7 +101,7 @@ fn has_same_hosts(before: &Arc<Peers>, now: &Arc<Peers>) -> bool {
 }
 
 /// Returns all other hosts as probe targets. The successors of `own` in the ring of node IDs are watched continuously.
-fn probe_targets(own: NodeId, peers: &Peers) -> SortedMap<NodeId, ProbedHost> {
+fn probe_targets(own: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHost> {
     let after = peers.range((Bound::Excluded(own), Bound::Unbounded)).chain(peers.range(..own));
     let reached = after.filter_map(|(node, peer)| Some((*node, peer.node_address?, peer.host)));
     let probed = |(index, (node, address, host))| (node, ProbedHost { address, host, watched: index < WATCHED_MAX });
@@ -109,7 +109,7 @@ fn probe_targets(own: NodeId, peers: &Peers) -> SortedMap<NodeId, ProbedHost> {
 }
 
 /// Drops the faults of hosts that are no longer probed.
-fn retain_probed(mut faults: PathFaults, probed: &SortedMap<NodeId, ProbedHost>) -> PathFaults {
+fn retain_probed(mut faults: PathFaults, probed: &BTreeMap<NodeId, ProbedHost>) -> PathFaults {
     faults.unreachable.retain(|host| probed.get(host).is_some_and(|host| host.watched));
     faults.daemon_away.retain(|host| probed.get(host).is_some_and(|host| host.watched));
     faults.low_mtu.retain(|host| probed.contains_key(host));
@@ -144,7 +144,7 @@ mod tests {
                     node_address: Some(own),
                     tunnel_keys: Vec::new(),
                     keeps_tunnel: false,
-                    standalone_names: SortedMap::new(),
+                    standalone_names: BTreeMap::new(),
                 }),
             )
         };
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn every_host_has_the_same_number_of_watchers() {
         let all = peers(1..101);
-        let mut counts: SortedMap<NodeId, usize> = SortedMap::new();
+        let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
         for own in all.keys() {
             let mut others = Peers::clone(&all);
             others.remove(own);
@@ -173,7 +173,7 @@ mod tests {
         health.probe(node(1), Some((NetworkId::from_random(1), &peers(2..4))));
         assert!(health.set_faults(PathFaults { daemon_away: [node(2)].into(), ..PathFaults::default() }));
         for (needs_daemon, remaining) in [(false, 2), (true, 1)] {
-            let mut backends: SortedMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
+            let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
             health.remove_unreachable(&mut backends, |_| needs_daemon, |node| *node);
             assert_eq!(backends.len(), remaining);
         }
@@ -194,10 +194,10 @@ mod tests {
         assert!(!health.set_faults(unreachable(&[2])), "node 9 is not probed");
         assert_eq!(health.report(), Some(Action::ReportPathFaults(unreachable(&[2]))));
         assert!(health.report().is_none());
-        let mut backends: SortedMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
+        let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
         health.remove_unreachable(&mut backends, |_| false, |node| *node);
         assert_eq!(backends.keys().copied().collect::<Vec<_>>(), [2]);
-        let mut alone: SortedMap<u8, NodeId> = [(1, node(2))].into();
+        let mut alone: BTreeMap<u8, NodeId> = [(1, node(2))].into();
         health.remove_unreachable(&mut alone, |_| false, |node| *node);
         assert_eq!(alone.len(), 1);
         health.reset_session();

@@ -5,10 +5,10 @@
 //! a task that is stopped for a host shutdown is recorded with its non-terminal status, so that its exit is not
 //! mistaken for its end.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use shoal_proto::model::{AssignmentSet, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -19,7 +19,7 @@ pub struct PersistedState {
     /// for the first assignments.
     pub assignments: Option<Arc<AssignmentSet>>,
     /// From the last `PersistEnded`.
-    pub ended: Arc<SortedMap<TaskId, TaskStatus>>,
+    pub ended: Arc<BTreeMap<TaskId, TaskStatus>>,
 }
 
 impl PersistedState {

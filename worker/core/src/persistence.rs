@@ -7,9 +7,9 @@
 //!
 //! Invariant: reports are released in their original order.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{AssignmentSet, TaskId, TaskStatus};
 
 use crate::{Action, PersistedState};
@@ -21,7 +21,7 @@ pub struct StateUpdate {
     /// assigned.
     pub assignments: Option<Arc<AssignmentSet>>,
     /// From the last `PersistEnded`.
-    pub ended: Option<Arc<SortedMap<TaskId, TaskStatus>>>,
+    pub ended: Option<Arc<BTreeMap<TaskId, TaskStatus>>>,
 }
 
 /// The updates that are not on disk yet, and the reports that wait for them.

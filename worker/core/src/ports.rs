@@ -4,9 +4,9 @@
 //! while the port of a route is closed, whatever its health. The managers say whether that wait has a limit.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{PortProtocol, RouteCheck, TaskState};
 
 use crate::step::{Step, StepContext};
@@ -91,8 +91,8 @@ fn report_closed_port(machine: &TaskMachine) -> Option<Step> {
 }
 
 /// Returns the task's TCP target ports that are published or routed.
-fn watched_ports(machine: &TaskMachine, context: &StepContext<'_>) -> SortedSet<u16> {
-    let Some(task) = machine.task() else { return SortedSet::new() };
+fn watched_ports(machine: &TaskMachine, context: &StepContext<'_>) -> BTreeSet<u16> {
+    let Some(task) = machine.task() else { return BTreeSet::new() };
     let ingress_ports = context.assignments.services.get(&task.service).map(|service| &service.ports);
     let ports = ingress_ports.into_iter().flatten().chain(&task.host_ports);
     let published = ports.filter(|port| port.protocol == PortProtocol::Tcp).map(|port| port.target_port);
@@ -106,10 +106,10 @@ impl TaskMachine {
     }
 
     /// Returns the ports whose state the managers want to know.
-    pub(crate) fn reported_ports(&self) -> SortedSet<u16> {
+    pub(crate) fn reported_ports(&self) -> BTreeSet<u16> {
         match self.route_check() {
             Some(_) => self.route_ports().chain(self.original_route_ports()).collect(),
-            None => SortedSet::new(),
+            None => BTreeSet::new(),
         }
     }
 

@@ -3,9 +3,9 @@
 //! It makes no decisions. A task waits until all of its secrets and configs have arrived, and fails if a template
 //! cannot be expanded.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     ContainerSpec, GenericAmount, MountKind, NodeDescription, SecretOrConfigAssignment, SecretOrConfigId,
     SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigTarget, SensitiveBytes, Task, TaskId,
@@ -27,14 +27,14 @@ pub(crate) enum Availability<'a> {
 
 /// The secrets and configs that this worker holds.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SecretStore(SortedMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>);
+pub(crate) struct SecretStore(BTreeMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>);
 
 impl SecretStore {
     /// Applies changes. If `full` is set, they replace everything.
     pub(crate) fn apply(
         &mut self,
         full: bool,
-        changes: SortedMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
+        changes: BTreeMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
     ) {
         if full {
             self.0.clear();

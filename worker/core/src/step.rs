@@ -4,9 +4,9 @@
 //! only causes a delay. The core applies the steps.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{AssignmentSet, LocalNetwork, RestartCondition, Task, TaskState, Timestamp};
 use shoal_syntax::namespaces::Namespaces;
 
@@ -47,7 +47,7 @@ pub(crate) enum Step {
     /// Run the commands of `shoal.post-start`.
     RunPostStart,
     /// Wait, up to the timeout, until these ports have listeners.
-    AwaitPorts(SortedSet<u16>, Duration),
+    AwaitPorts(BTreeSet<u16>, Duration),
     /// Begin draining the task before it is stopped.
     BeginStop,
     /// Record that this host no longer sends it new connections.

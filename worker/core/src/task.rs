@@ -3,10 +3,10 @@
 //! `step` decides what to do, and the shell does it. Invariants: at most one operation is in progress; the reported
 //! state only advances; a finished task never starts again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentSet, Listening, Mount, MountKind, NetworkId, PortStatus, Task, TaskAssignment, TaskExit, TaskId,
     TaskReason, TaskState, TaskStatus, Timestamp,
@@ -91,10 +91,10 @@ pub(crate) enum PortsCheck {
     Skipped,
     InProgress {
         /// The ports whose result goes into the status.
-        reported: SortedSet<u16>,
+        reported: BTreeSet<u16>,
     },
     Known {
-        closed: SortedSet<u16>,
+        closed: BTreeSet<u16>,
     },
 }
 
@@ -324,7 +324,7 @@ impl TaskMachine {
     }
 
     /// Records the result of the listener check, unless it comes too late.
-    pub(crate) fn set_listeners(&mut self, closed: SortedSet<u16>, listening: Listening) {
+    pub(crate) fn set_listeners(&mut self, closed: BTreeSet<u16>, listening: Listening) {
         let PortsCheck::InProgress { reported } = &self.ports else { return };
         if self.status.state.is_terminal() {
             return;
@@ -335,7 +335,7 @@ impl TaskMachine {
     }
 
     /// Returns the status fields whose changes are reported even if the state stays the same.
-    pub(crate) fn reported_details(&self) -> (String, Option<TaskReason>, Listening, SortedMap<u16, bool>) {
+    pub(crate) fn reported_details(&self) -> (String, Option<TaskReason>, Listening, BTreeMap<u16, bool>) {
         let ports = &self.status.ports;
         (self.status.error.clone(), self.unready_reason(), ports.listening, ports.routed.clone())
     }

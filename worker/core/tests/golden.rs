@@ -8,13 +8,13 @@
 
 mod support;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, LocalNetwork, ROUTE, Revision, RouteCheck,
     SecretOrConfigAssignment, SecretOrConfigId, TaskState, Timestamp,
@@ -55,7 +55,7 @@ struct Harness {
     set: AssignmentSet,
     revision: Revision,
     /// The secrets to send with the next update.
-    secrets: SortedMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
+    secrets: BTreeMap<SecretOrConfigId, Option<Arc<SecretOrConfigAssignment>>>,
 }
 
 fn play(script: &str) -> String {
@@ -66,7 +66,7 @@ fn play(script: &str) -> String {
         now: at(0),
         set: AssignmentSet::default(),
         revision: Revision(0),
-        secrets: SortedMap::new(),
+        secrets: BTreeMap::new(),
     };
     let mut output = String::new();
     for line in script.lines().filter(|line| !line.starts_with("  ")) {
@@ -269,11 +269,11 @@ fn input(words: &[&str]) -> Input {
         ["verified", number, differences @ ..] => Input::Verified {
             number: number.parse().unwrap(),
             outcome: Ok(differences.iter().map(|line| (*line).to_owned()).collect()),
-            traffic: SortedMap::new(),
+            traffic: BTreeMap::new(),
         },
         ["ports", name, "ipv4"] => {
             let listening = Listening(Some(AddressFamilies::Ipv4));
-            Input::PortsAwaited { task: id(name), closed: SortedSet::new(), listening }
+            Input::PortsAwaited { task: id(name), closed: BTreeSet::new(), listening }
         }
         ["ports", name, closed @ ..] => {
             let closed = closed.iter().map(|port| port.parse().unwrap()).collect();

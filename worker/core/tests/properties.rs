@@ -8,10 +8,10 @@
 
 mod support;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentSet, Listening, NetworkId, NodeId, PathFaults, Revision, TaskAssignment, TaskId, TaskState, Timestamp,
 };
@@ -49,10 +49,10 @@ struct World {
     applied: Revision,
     todo: Vec<Action>,
     inputs: Vec<Input>,
-    containers: SortedMap<TaskId, ContainerLife>,
-    endpoints: SortedSet<TaskId>,
-    networks: SortedSet<NetworkId>,
-    reported: SortedMap<TaskId, TaskState>,
+    containers: BTreeMap<TaskId, ContainerLife>,
+    endpoints: BTreeSet<TaskId>,
+    networks: BTreeSet<NetworkId>,
+    reported: BTreeMap<TaskId, TaskState>,
     timer: Option<Timestamp>,
 }
 
@@ -100,10 +100,10 @@ impl World {
             applied: Revision(0),
             todo: Vec::new(),
             inputs: Vec::new(),
-            containers: SortedMap::new(),
-            endpoints: SortedSet::new(),
-            networks: SortedSet::new(),
-            reported: SortedMap::new(),
+            containers: BTreeMap::new(),
+            endpoints: BTreeSet::new(),
+            networks: BTreeSet::new(),
+            reported: BTreeMap::new(),
             timer: None,
         };
         world.handle(Input::Adopted(Vec::new()));
@@ -320,7 +320,7 @@ impl World {
             Action::SetPeers { network, .. } => vec![Input::PeersSet { network }],
             Action::SetServices(_) => vec![Input::ServicesSet],
             Action::Verify { number } => {
-                vec![Input::Verified { number, outcome: Ok(Vec::new()), traffic: SortedMap::new() }]
+                vec![Input::Verified { number, outcome: Ok(Vec::new()), traffic: BTreeMap::new() }]
             }
             Action::Probe { .. } => vec![Input::PathFaults(PathFaults::default())],
             Action::CreateEndpoint(plan) => {
@@ -450,10 +450,10 @@ fn fail(action: &Action) -> Vec<Input> {
         | Action::SetPeers { network, .. } => Input::NetworkFailed { network: *network, failure },
         Action::SetServices(_) => Input::ServicesFailed { failure },
         Action::Verify { number } => {
-            Input::Verified { number: *number, outcome: Err(failure), traffic: SortedMap::new() }
+            Input::Verified { number: *number, outcome: Err(failure), traffic: BTreeMap::new() }
         }
         Action::Probe { hosts, .. } => {
-            let all: SortedSet<NodeId> = hosts.keys().copied().collect();
+            let all: BTreeSet<NodeId> = hosts.keys().copied().collect();
             Input::PathFaults(PathFaults {
                 unreachable: all.clone(),
                 low_mtu: all.clone(),

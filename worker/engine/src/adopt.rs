@@ -2,12 +2,11 @@
 //! and before the keeper's events are handled. A container whose files cannot be parsed is left untouched,
 //! unless it was to be removed at its exit and a power failure tore them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_runtime::client::Keeper;
 use shoal_runtime::state::ContainerState;
 use shoal_volume::Volumes;
@@ -143,8 +142,8 @@ impl Adoption {
     }
 }
 
-fn names_in(directories: &[PathBuf]) -> Result<SortedSet<String>, ContainerError> {
-    let mut names = SortedSet::new();
+fn names_in(directories: &[PathBuf]) -> Result<BTreeSet<String>, ContainerError> {
+    let mut names = BTreeSet::new();
     for directory in directories {
         let entries = fs::read_dir(directory).map_err(|error| ContainerError::file("list", directory, error))?;
         names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));

@@ -1,12 +1,12 @@
 //! Attaches clients to the standard streams of a container's main process. It has no state: the keeper holds the
 //! streams.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use shoal_collections::SortedMap;
 use shoal_runtime::client::Keeper;
 use shoal_volume::Volumes;
 use tokio::net::unix::pipe;
@@ -58,7 +58,7 @@ impl Attachments {
             };
             return Err(ContainerError::Conflict(format!("container {reference} is {reason}")));
         }
-        self.containers.publish_for(&record, "attach", SortedMap::new());
+        self.containers.publish_for(&record, "attach", BTreeMap::new());
         if !stream {
             return Ok((record.tty, ExecStreams::empty()));
         }
@@ -80,7 +80,7 @@ impl Attachments {
     }
 
     pub(crate) fn report_detach(&self, id: &str) {
-        self.containers.publish(id, "detach", SortedMap::new());
+        self.containers.publish(id, "detach", BTreeMap::new());
     }
 
     pub(crate) async fn resize(&self, reference: &str, rows: u16, columns: u16) -> Result<(), ContainerError> {

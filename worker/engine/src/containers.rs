@@ -5,12 +5,11 @@
 //! A name has at most one holder. A start, exit or pause changes the state and publishes its event atomically. No
 //! container's lock is granted before the network endpoints have been restored.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::{ContainerKey, SHORT_ID};
 use shoal_syntax::label::COMPOSE_CONTAINER;
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -38,7 +37,7 @@ pub(crate) struct Containers {
 
 #[derive(Debug, Default)]
 struct Maps {
-    entries: SortedMap<String, Entry>,
+    entries: BTreeMap<String, Entry>,
     /// Container IDs by name, including reserved names.
     names: HashMap<String, String>,
 }
@@ -162,7 +161,7 @@ impl Containers {
     pub(crate) fn record_pause(&self, id: &str, paused: bool) -> bool {
         let changed = self.with_entry(id, |entry| {
             entry.paused = paused && entry.state.borrow().is_running();
-            self.publish_for(&entry.record, if paused { "pause" } else { "unpause" }, SortedMap::new());
+            self.publish_for(&entry.record, if paused { "pause" } else { "unpause" }, BTreeMap::new());
         });
         changed.is_some()
     }
@@ -172,7 +171,7 @@ impl Containers {
     pub(crate) fn record_start(&self, id: &str, running: RunState) {
         self.with_entry(id, |entry| {
             if matches!(*entry.state.borrow(), RunState::Created { .. }) {
-                self.publish_for(&entry.record, "start", SortedMap::new());
+                self.publish_for(&entry.record, "start", BTreeMap::new());
                 entry.restart.pending = None;
                 entry.set_state(running);
             }
@@ -185,7 +184,7 @@ impl Containers {
         &self,
         id: &str,
         exit: ExitInfo,
-        attributes: SortedMap<String, String>,
+        attributes: BTreeMap<String, String>,
         may_restart: impl FnOnce() -> bool,
     ) {
         self.with_entry(id, |entry| {
@@ -320,7 +319,7 @@ impl Containers {
 
     pub(crate) fn list(&self) -> Vec<ContainerView> {
         let mut all = self.all();
-        all.indirect_sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
+        all.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
         all
     }
 
@@ -435,18 +434,13 @@ impl Containers {
         self.update_stored(id, |stored| stored.should_run = should_run).await
     }
 
-    pub(crate) fn publish(&self, id: &str, action: &str, attributes: SortedMap<String, String>) {
+    pub(crate) fn publish(&self, id: &str, action: &str, attributes: BTreeMap<String, String>) {
         if let Some(view) = self.get(id) {
             self.publish_for(&view.record, action, attributes);
         }
     }
 
-    pub(crate) fn publish_for(
-        &self,
-        record: &ContainerRecord,
-        action: &str,
-        mut attributes: SortedMap<String, String>,
-    ) {
+    pub(crate) fn publish_for(&self, record: &ContainerRecord, action: &str, mut attributes: BTreeMap<String, String>) {
         attributes.extend(record.config.labels.clone());
         attributes.insert("image".to_owned(), record.image.clone());
         attributes.insert("name".to_owned(), record.name.clone());

@@ -4,9 +4,9 @@
 //! Creating the process is a step of its own, because it is repeated for every run. The process then waits in its
 //! namespaces until the container is started.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_fs::Durability;
 use shoal_network::{ContainerRef, HostNetworks};
 use shoal_proto::model::{ContainerKey, Id, container_id};
@@ -189,7 +189,7 @@ impl Creator {
         });
         let record = saved.or_else(|error| self.rootfs.delete_files(id).and(Err(error)))?;
         self.containers.insert(record, RunState::Created { pid: 0 }, Some(stored));
-        self.containers.publish(id, "create", SortedMap::new());
+        self.containers.publish(id, "create", BTreeMap::new());
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl Creator {
         let new_volumes = self.mounts.new_anonymous_volumes(stored);
         let created = self.containers.reserve_name(&stored.spec.name, id).and_then(|_reservation| {
             self.create_process(id, stored, stored.spec.sandbox.as_ref(), &[])?;
-            self.containers.publish(id, "create", SortedMap::new());
+            self.containers.publish(id, "create", BTreeMap::new());
             Ok(())
         });
         if created.is_err()

@@ -2,10 +2,9 @@
 //!
 //! Events are informational. A subscriber that is too slow loses events and is told how many.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::Timestamp;
 use tokio::sync::broadcast;
 
@@ -21,7 +20,7 @@ pub struct LocalEvent {
     /// The ID of a container or network, or the name of an image or volume.
     pub id: String,
     /// Docker's attributes, such as `name`, `image`, `exitCode` and the labels.
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +96,7 @@ mod tests {
             kind: LocalEventKind::Container,
             action: "start".into(),
             id: n.to_string(),
-            attributes: SortedMap::new(),
+            attributes: BTreeMap::new(),
         };
         for n in 0..EVENT_HISTORY + 5 {
             events.publish(event(n));

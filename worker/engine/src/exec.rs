@@ -3,6 +3,7 @@
 //! Each is created, started at most once, and remembered after it exits. An exit that arrives before the keeper's reply
 //! to the start is not lost.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +14,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use nix::unistd::{Pid, getsid};
 use rand::Rng;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_runtime::client::{ExecHandle, Keeper, KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
 use shoal_runtime::signal::Signal;
@@ -229,14 +229,14 @@ impl Execs {
 
     /// Returns the processes in the session of an exec that had the PID `leader`, and their descendants. It also works
     /// after the exec has exited, and for the execs of an earlier daemon.
-    pub async fn session_processes(&self, container: &str, leader: i32) -> Result<SortedSet<u32>, ContainerError> {
+    pub async fn session_processes(&self, container: &str, leader: i32) -> Result<BTreeSet<u32>, ContainerError> {
         let Some(RunState::Running { pid, .. }) = self.containers.get(container).map(|view| view.state) else {
-            return Ok(SortedSet::new());
+            return Ok(BTreeSet::new());
         };
         let mut all = self.threads.run(&container.to_owned(), move |id| list_processes(id, pid)).await?;
         all.retain(|process| process.state != 'Z');
         let is_member = |pid: &u32| getsid(Some(Pid::from_raw(pid.cast_signed()))) == Ok(Pid::from_raw(leader));
-        let mut found: SortedSet<u32> = all.iter().map(|process| process.pid).filter(is_member).collect();
+        let mut found: BTreeSet<u32> = all.iter().map(|process| process.pid).filter(is_member).collect();
         while let Some(child) = all.iter().find(|it| found.contains(&it.parent) && !found.contains(&it.pid)) {
             found.insert(child.pid);
         }
@@ -400,8 +400,8 @@ fn exec_code(error: &KeeperError) -> i32 {
     }
 }
 
-fn exec_attributes(id: &str) -> SortedMap<String, String> {
-    SortedMap::from([("execID".to_owned(), id.to_owned())])
+fn exec_attributes(id: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([("execID".to_owned(), id.to_owned())])
 }
 
 fn streams(stdio: Stdio, exited: &watch::Receiver<bool>) -> io::Result<(Option<ExecInput>, ExecOutput)> {

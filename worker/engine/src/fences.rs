@@ -3,9 +3,9 @@
 //!
 //! A container belongs to at most one move. While it is fenced, [`Fences::lock_unfenced`] fails for it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{MoveId, MoveSubject};
 use tokio::sync::OwnedMutexGuard;
 
@@ -15,7 +15,7 @@ use crate::{ContainerError, MoveStage};
 
 #[derive(Debug)]
 pub(crate) struct Fences {
-    entries: Mutex<SortedMap<MoveId, Entry>>,
+    entries: Mutex<BTreeMap<MoveId, Entry>>,
     containers: Arc<Containers>,
 }
 
@@ -115,7 +115,7 @@ impl Fences {
         }
     }
 
-    fn entries(&self) -> MutexGuard<'_, SortedMap<MoveId, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<MoveId, Entry>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,7 @@
 //! Opens the released fixtures of container records and stored specs. See `tests/formats/README.md`.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_format_tests::{Host, Json};
 
 use crate::move_manifest::MoveRecord;
@@ -11,7 +12,7 @@ use crate::{ContainerRecord, ExitInfo, Owner, RestartPolicy};
 fn container_records() {
     Json.check_samples::<ContainerRecord>("container-record");
     Json.check_samples::<ExitInfo>("container-exit");
-    let mut found = SortedMap::new();
+    let mut found = BTreeMap::new();
     for file in Host::unpack("v1/manager.tar.gz").files("data/container/*/record.json") {
         let mut lines = file.split_inclusive(|byte| *byte == b'\n');
         let record: ContainerRecord = Json.round_trip(lines.next().unwrap());

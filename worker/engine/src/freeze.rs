@@ -3,10 +3,10 @@
 //! Unlike a pause, a freeze is invisible to clients. It holds the containers' locks, so their requests wait for it. The
 //! keeper ends it at its limit, even if this process has died.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use shoal_collections::SortedSet;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -72,7 +72,7 @@ impl Frozen {
 }
 
 /// The IDs are sorted, so that two freezes take their locks in the same order.
-fn running(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -> SortedSet<String> {
+fn running(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -> BTreeSet<String> {
     let writers = base.containers.all().into_iter().filter(|view| view.state.is_running() && is_writer(&view.record));
     writers.map(|view| view.record.id.clone()).collect()
 }

@@ -4,11 +4,11 @@
 //! Each running container with a check has one monitor, which stops when the container exits and skips checks while it
 //! is paused. A marker file records that the container is healthy, so that it still is after a restart of the daemon.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_image::ContainerConfig;
 use shoal_proto::model::Timestamp;
 use shoal_spawn::spawn_blocking;
@@ -111,7 +111,7 @@ struct Monitor {
 
 #[derive(Debug)]
 pub(crate) struct HealthChecks {
-    by_id: Mutex<SortedMap<String, Health>>,
+    by_id: Mutex<BTreeMap<String, Health>>,
     containers: Arc<Containers>,
     notifier: Arc<Notifier>,
     execs: Arc<Execs>,
@@ -148,7 +148,7 @@ impl HealthChecks {
         self.by_id().remove(id);
     }
 
-    fn by_id(&self) -> std::sync::MutexGuard<'_, SortedMap<String, Health>> {
+    fn by_id(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Health>> {
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -228,7 +228,7 @@ impl Monitor {
         if let Err(error) = marked {
             tracing::warn!(container = %self.record.id, %error, "failed to save the health status");
         }
-        checks.containers.publish_for(&self.record, &format!("health_status: {status}"), SortedMap::new());
+        checks.containers.publish_for(&self.record, &format!("health_status: {status}"), BTreeMap::new());
     }
 
     async fn notify_owner(&self, checks: &HealthChecks) {

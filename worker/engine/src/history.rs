@@ -1,12 +1,10 @@
 //! A bounded map that forgets its oldest entries, for the results of execs.
 
-use std::collections::VecDeque;
-
-use shoal_collections::SortedMap;
+use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Debug)]
 pub(crate) struct History<T> {
-    entries: SortedMap<String, T>,
+    entries: BTreeMap<String, T>,
     /// Oldest first.
     order: VecDeque<String>,
     capacity: usize,
@@ -16,7 +14,7 @@ pub(crate) struct History<T> {
 
 impl<T> History<T> {
     pub(crate) fn new(capacity: usize, is_in_use: fn(&T) -> bool) -> Self {
-        Self { entries: SortedMap::new(), order: VecDeque::new(), capacity, is_in_use }
+        Self { entries: BTreeMap::new(), order: VecDeque::new(), capacity, is_in_use }
     }
 
     pub(crate) fn insert(&mut self, key: String, value: T) {

@@ -1,8 +1,7 @@
 //! Reads the host's CPU, memory and network counters from procfs.
 
+use std::collections::BTreeMap;
 use std::fs;
-
-use shoal_collections::SortedMap;
 
 use crate::ContainerError;
 
@@ -78,7 +77,7 @@ pub struct TrafficCounters {
 }
 
 /// Returns the counters of the host's interfaces, except loopback and those that exist for containers.
-pub fn host_interfaces() -> Result<SortedMap<String, InterfaceCounters>, ContainerError> {
+pub fn host_interfaces() -> Result<BTreeMap<String, InterfaceCounters>, ContainerError> {
     let is_own = |name: &str| name != "lo" && !name.starts_with("veth") && shoal_network::tag_of_link(name).is_none();
     let text = read("/proc/net/dev")?;
     Ok(interfaces(&text, is_own).map(|(name, counters)| (name.to_owned(), counters)).collect())

@@ -1,11 +1,11 @@
 //! Validates and resolves the mounts of a spec: its own, those that it has inherited with `volumes_from`, and an
 //! anonymous volume for each `VOLUME` of the image.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     BindOptions, ContainerKey, Labels, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions, container_id,
 };
@@ -114,7 +114,7 @@ pub(crate) fn mounts(
 pub(crate) fn checked_mounts(spec: &ContainerSpec, of_image: &[String]) -> Result<Vec<Mount>, ContainerError> {
     let requested = requested_mounts(spec);
     check(&requested, spec)?;
-    let named: SortedSet<&Path> = targets(&requested, spec).map(Path::new).collect();
+    let named: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
     let own = image_volumes(of_image).into_iter().filter(|target| !named.contains(Path::new(target)));
     let own = own.map(|target| {
         let options = VolumeOptions { driver: spec.volume_driver.clone(), ..VolumeOptions::default() };
@@ -126,7 +126,7 @@ pub(crate) fn checked_mounts(spec: &ContainerSpec, of_image: &[String]) -> Resul
 /// The targets of an image's `VOLUME`s. Images in use have relative paths and several spellings of one path.
 pub(crate) fn image_volumes(declared: &[String]) -> Vec<String> {
     let absolute = |target: &String| if target.starts_with('/') { target.clone() } else { format!("/{target}") };
-    let mut seen = SortedSet::from([PathBuf::from("/")]);
+    let mut seen = BTreeSet::from([PathBuf::from("/")]);
     declared.iter().map(absolute).filter(|target| seen.insert(PathBuf::from(target))).collect()
 }
 
@@ -142,7 +142,7 @@ pub(crate) fn volume_name(key: ContainerKey, target: &str, source: &str) -> Stri
 
 /// Validates `mounts` together with the spec's image mounts.
 pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), ContainerError> {
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     for target in targets(mounts, spec) {
         let problem = if !target.starts_with('/') {
             format!("invalid mount path: '{target}' mount path must be absolute")

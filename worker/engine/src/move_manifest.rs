@@ -3,8 +3,9 @@
 //! A manifest has no paths of the source's data root. The target derives every path from names that it has validated.
 //! Serialized field and variant names are part of the disk and wire formats.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_image::Platform;
 use shoal_proto::model::{ContainerKey, MoveSubject, NetworkId, Timestamp, container_id};
 use shoal_volume::VolumeDefinition;
@@ -46,7 +47,7 @@ pub(crate) struct ContainerDescription {
     pub(crate) created_at: Timestamp,
     pub(crate) spec: ContainerSpec,
     /// The names of the spec's networks. A local network has another ID on each host.
-    pub(crate) networks: SortedMap<NetworkId, String>,
+    pub(crate) networks: BTreeMap<NetworkId, String>,
 }
 
 /// The state in which a moved container arrives.
@@ -123,7 +124,7 @@ mod tests {
             image_id: String::new(),
             created_at: Timestamp(1),
             spec: ContainerSpec::default(),
-            networks: SortedMap::new(),
+            networks: BTreeMap::new(),
         };
         let manifest = |has_container: bool, volume: &str| MoveManifest {
             platform: Platform::host(),

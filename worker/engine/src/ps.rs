@@ -7,7 +7,6 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use nix::unistd::{SysconfVar, sysconf};
-use shoal_collections::IndirectSort;
 use shoal_proto::model::Timestamp;
 
 use crate::ContainerError;
@@ -48,7 +47,7 @@ pub(crate) fn list_processes(id: &str, pid: i32) -> Result<Vec<Process>, Contain
     let entries = fs::read_dir(PROC).map_err(failed)?;
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     let mut processes: Vec<Process> = pids.filter_map(|pid| of_cgroup(pid, &cgroup, id, booted)).collect();
-    processes.indirect_sort_by_key(|process| process.pid);
+    processes.sort_by_key(|process| process.pid);
     Ok(processes)
 }
 

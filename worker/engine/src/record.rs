@@ -3,13 +3,13 @@
 //! `record.json` has one line that describes the container as it was created and, after an exit, one with the exit
 //! status. Serialized field and variant names are part of the disk format.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_fs::disk::reserve;
 use shoal_fs::state_file::{self, Durability};
 use shoal_image::ContainerConfig;
@@ -71,7 +71,7 @@ pub struct ContainerOptions {
     pub dns: DnsConfig,
     pub groups: Vec<String>,
     pub ulimits: Vec<Ulimit>,
-    pub sysctls: SortedMap<String, String>,
+    pub sysctls: BTreeMap<String, String>,
     pub oom_score_adj: i32,
     pub health_check: Option<HealthCheck>,
     /// The AppArmor profile that confines the container, if any.
@@ -169,7 +169,7 @@ pub struct LogSettings {
     /// The current log file; `None` for the driver `none`.
     pub path: Option<PathBuf>,
     /// Written with every line.
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 /// How a run of a container ended.

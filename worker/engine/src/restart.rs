@@ -4,10 +4,10 @@
 //!
 //! A container is restarted after the containers whose namespaces it joins or that it links to.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_network::{ContainerRef, HostNetworks};
 use shoal_spawn::boxed;
 use tokio::sync::mpsc;
@@ -52,7 +52,7 @@ impl Supervisor {
         });
         restarter.containers.set_restored();
         let mut handlers = JoinSet::new();
-        let mut active: SortedSet<String> = restarter.containers.unreadable().live().into_iter().collect();
+        let mut active: BTreeSet<String> = restarter.containers.unreadable().live().into_iter().collect();
         for id in exited {
             if let Some((exit, delay)) = restarter.handle_exit(&id).await {
                 active.insert(id.clone());

@@ -4,10 +4,9 @@
 //! This runs on its own thread, because the keeper's client blocks. It never takes a container's lock. After missing
 //! events, it catches up from the keeper's container list.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
-use shoal_collections::SortedMap;
 use shoal_network::HostNetworks;
 use shoal_proto::model::Timestamp;
 use shoal_runtime::client::{Events, Keeper, Takeover};
@@ -117,7 +116,7 @@ impl KeeperEvents {
             Event::ExecExited { id, exec, termination } => {
                 self.execs.on_exec_exited(id.as_str(), &exec, termination.code())
             }
-            Event::OomKilled { id } => self.containers.publish(id.as_str(), "oom", SortedMap::new()),
+            Event::OomKilled { id } => self.containers.publish(id.as_str(), "oom", BTreeMap::new()),
             Event::Lagged => self.catch_up(),
         }
     }

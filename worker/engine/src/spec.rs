@@ -3,13 +3,13 @@
 //! To support another field of Docker's `Config` or `HostConfig`, add it here, fill it in the API conversion, and apply
 //! it in `plan`. It is stored without further changes. Serialized field names are part of the disk format.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_network::{ContainerInterface, EndpointConfig, HostPort, PortRequest};
 use shoal_proto::model::{
     ContainerKey, DnsConfig, HealthCheck, Labels, LogDriver, Mount, PortConfig, Privileges, Resources, SensitiveBytes,
@@ -93,7 +93,7 @@ pub struct ContainerSpec {
     pub pid_container: Option<String>,
     /// Applies unless the container shares the host's IPC namespace.
     pub ipc_mode: IpcMode,
-    pub sysctls: SortedMap<String, String>,
+    pub sysctls: BTreeMap<String, String>,
 
     pub resources: Resources,
     /// CPU limits other than `NanoCpus`.

@@ -1,9 +1,9 @@
 //! Samples resource usage: that of one container in full detail, or the main counters of all containers. It owns the
 //! sampler, changes no container and takes no container's lock.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::Timestamp;
 use shoal_runtime::client::Keeper;
 use shoal_runtime::state::Stats;
@@ -29,7 +29,7 @@ pub struct StatsSample {
     pub system_cpu: u64,
     pub online_cpus: u32,
     /// Counters by interface name. A container on the host's network reports the host's interfaces.
-    pub interfaces: SortedMap<String, InterfaceCounters>,
+    pub interfaces: BTreeMap<String, InterfaceCounters>,
 }
 
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Statistics {
             return Err(ContainerError::Restarting(id));
         }
         let RunState::Running { pid, .. } = view.state else { return Err(ContainerError::NotRunning(id)) };
-        self.containers.publish_for(&view.record, "top", SortedMap::new());
+        self.containers.publish_for(&view.record, "top", BTreeMap::new());
         self.threads.run(&id, move |id| list_processes(id, pid)).await
     }
 }

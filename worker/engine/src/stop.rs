@@ -7,11 +7,11 @@
 //! A shutdown is not a stop request of the user: nothing on disk changes, so the next daemon applies each container's
 //! restart policy.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use shoal_collections::SortedMap;
 use shoal_runtime::client::{Keeper, KeeperError};
 use shoal_runtime::defaults::STOP_SIGNAL;
 use shoal_runtime::failure::Failure;
@@ -76,7 +76,7 @@ impl Stopper {
         let lock = self.fences.lock_unfenced(&id).await?;
         let saved = self.record_stop(&id).await;
         if self.cancel_restart(&id).await? {
-            self.containers.publish(&id, "stop", SortedMap::new());
+            self.containers.publish(&id, "stop", BTreeMap::new());
             return saved;
         }
         self.stop_locked(&id, lock, signal, timeout).await.and(saved)
@@ -195,7 +195,7 @@ impl Stopper {
             drop(state.wait_for(has_ended).await);
         }
         if let Some(record) = record {
-            self.containers.publish_for(&record, "stop", SortedMap::new());
+            self.containers.publish_for(&record, "stop", BTreeMap::new());
         }
         Ok(())
     }
@@ -215,7 +215,7 @@ impl Stopper {
     }
 
     fn publish_kill(&self, id: &str, signal: Signal) {
-        self.containers.publish(id, "kill", SortedMap::from([("signal".to_owned(), signal.number().to_string())]));
+        self.containers.publish(id, "kill", BTreeMap::from([("signal".to_owned(), signal.number().to_string())]));
     }
 
     /// Cancels a pending restart, and returns whether there was one. Requires the lock.

@@ -5,13 +5,13 @@
 //! --force` deletes it. If it has an owner, the owner still learns its state and can stop it, and so need not start a
 //! second copy.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::Deserialize;
 use serde_json::Value;
-use shoal_collections::SortedMap;
 use shoal_fs::state_file::unreadable;
 use shoal_proto::model::{ContainerKey, container_id};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use crate::{ContainerError, ExitInfo, RunState};
 
 /// The unreadable containers, by ID.
 #[derive(Debug, Default)]
-pub(crate) struct UnreadableContainers(Mutex<SortedMap<String, Entry>>);
+pub(crate) struct UnreadableContainers(Mutex<BTreeMap<String, Entry>>);
 
 #[derive(Debug)]
 struct Entry {
@@ -126,7 +126,7 @@ impl UnreadableContainers {
         self.lock().remove(id).is_some_and(|entry| entry.owner.is_none())
     }
 
-    fn lock(&self) -> MutexGuard<'_, SortedMap<String, Entry>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,12 +5,12 @@
 //! container's process is created and without its lock, because an unreachable server or plugin can block the mount. It
 //! is released when the container exits.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{major, minor};
-use shoal_collections::SortedMap;
 use shoal_image::ImageStore;
 use shoal_proto::model::{BindOptions, ContainerKey, Mount, MountKind, VolumeOptions};
 use shoal_runtime::spec::BlockDevice;
@@ -407,7 +407,7 @@ fn has_volumes(spec: &ContainerSpec) -> bool {
 /// An empty `driver` means the local one.
 fn volume_event<const N: usize>(name: &str, driver: &str, action: &str, attributes: [(&str, &str); N]) -> LocalEvent {
     let attributes = attributes.into_iter().chain([("driver", if driver.is_empty() { "local" } else { driver })]);
-    let attributes: SortedMap<_, _> = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let attributes: BTreeMap<_, _> = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     LocalEvent { time: now(), kind: LocalEventKind::Volume, action: action.to_owned(), id: name.to_owned(), attributes }
 }
 

@@ -2,10 +2,9 @@
 //!
 //! It starts from the previous daemon's report, and ends none of its conditions before the window has filled.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
-use shoal_collections::SortedMap;
 use shoal_fs::disk::space::Disk;
 use shoal_proto::model::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Timestamp, Workload};
 
@@ -24,7 +23,7 @@ pub(crate) struct Health {
     /// By the service's name and the URL.
     errors: Ratios<(String, String)>,
     /// The available bytes of each disk, oldest first.
-    trends: SortedMap<String, VecDeque<u64>>,
+    trends: BTreeMap<String, VecDeque<u64>>,
 }
 
 impl Health {
@@ -35,7 +34,7 @@ impl Health {
             memory: Ratios::new(&MEMORY, report.near_memory_limit.clone()),
             throttling: Ratios::new(&THROTTLING, report.throttled.clone()),
             errors: Ratios::new(&ROUTE_ERRORS, routes.collect()),
-            trends: SortedMap::new(),
+            trends: BTreeMap::new(),
             report,
         }
     }
@@ -55,7 +54,7 @@ impl Health {
     pub(crate) fn observe(
         &mut self,
         reading: &Reading,
-        workloads: &SortedMap<Workload, Sample>,
+        workloads: &BTreeMap<Workload, Sample>,
         routes: Option<Vec<(&RouteReading, Sample)>>,
     ) {
         let shares = |share: fn(&Sample) -> Share| workloads.iter().map(|(key, it)| (key.clone(), share(it))).collect();
@@ -144,13 +143,13 @@ struct Ratios<K> {
     threshold: &'static Threshold,
     samples: usize,
     /// Newest first.
-    windows: SortedMap<K, VecDeque<Share>>,
-    reported: SortedMap<K, u8>,
+    windows: BTreeMap<K, VecDeque<Share>>,
+    reported: BTreeMap<K, u8>,
 }
 
 impl<K: Ord + Clone> Ratios<K> {
     fn new(threshold: &'static Threshold, reported: Vec<(K, u8)>) -> Self {
-        Self { threshold, samples: 0, windows: SortedMap::new(), reported: reported.into_iter().collect() }
+        Self { threshold, samples: 0, windows: BTreeMap::new(), reported: reported.into_iter().collect() }
     }
 
     /// Takes a sample of each subject, and returns the percentages to report.

@@ -1,9 +1,9 @@
 //! Turns readings of counters, and the exits and kills between them, into frames and the health report. It does no I/O.
 
+use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_fs::disk::space::Disk;
 use shoal_proto::model::{HealthReport, ServiceId, Timestamp, Workload};
 
@@ -47,9 +47,9 @@ pub struct Recorder {
     /// The time and the host's counters of the previous reading.
     previous: Option<(Timestamp, Sample)>,
     /// The start and the counters of each container's run.
-    containers: SortedMap<String, (Timestamp, Sample)>,
+    containers: BTreeMap<String, (Timestamp, Sample)>,
     /// `None` until the proxy has answered, because it may have counted for an earlier daemon.
-    routes: Option<SortedMap<String, Sample>>,
+    routes: Option<BTreeMap<String, Sample>>,
     /// It already has the exits and kills since the previous reading.
     next: Frame,
     health: Health,
@@ -61,8 +61,8 @@ impl Recorder {
     pub fn new(saved: Option<HealthReport>) -> Self {
         Self {
             previous: None,
-            containers: SortedMap::new(),
-            routes: saved.is_none().then(SortedMap::new),
+            containers: BTreeMap::new(),
+            routes: saved.is_none().then(BTreeMap::new),
             next: Frame::default(),
             health: Health::new(saved.unwrap_or_default()),
         }
@@ -112,9 +112,9 @@ impl Recorder {
         Some(Frame { start: middle - middle % SAMPLE_SECONDS, seconds, ..take(&mut self.next) })
     }
 
-    fn add_containers(&mut self, reading: &Reading, seconds: u64, since: Timestamp) -> SortedMap<Workload, Sample> {
+    fn add_containers(&mut self, reading: &Reading, seconds: u64, since: Timestamp) -> BTreeMap<Workload, Sample> {
         let known = take(&mut self.containers);
-        let mut workloads: SortedMap<Workload, Sample> = SortedMap::new();
+        let mut workloads: BTreeMap<Workload, Sample> = BTreeMap::new();
         for ContainerReading { id, workload, started_at, totals } in &reading.containers {
             self.containers.insert(id.clone(), (*started_at, *totals));
             let before = match known.get(id) {
@@ -138,7 +138,7 @@ impl Recorder {
 
     fn add_routes<'a>(&mut self, routes: &'a [RouteReading]) -> Vec<(&'a RouteReading, Sample)> {
         let known = self.routes.take();
-        let current = self.routes.insert(SortedMap::new());
+        let current = self.routes.insert(BTreeMap::new());
         let mut samples = Vec::new();
         for route in routes {
             let series = route_series(route.service, &route.url);

@@ -1,6 +1,7 @@
 //! The figures of one series over one interval, and their text in files and between nodes.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{SHORT_ID, ServiceId};
 
 /// The host's series. No ID begins with this letter.
@@ -124,7 +125,7 @@ pub struct Frame {
     pub start: u64,
     /// The time that the samples cover.
     pub seconds: u64,
-    pub series: SortedMap<String, Sample>,
+    pub series: BTreeMap<String, Sample>,
 }
 
 impl Frame {

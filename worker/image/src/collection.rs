@@ -6,9 +6,8 @@
 //! The caller's list is stale for a task that is assigned during a collection. Looking up or installing an image
 //! therefore claims it until the end of the current or next collection, and later lists include that task.
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-
-use shoal_collections::{IndirectSort, SortedSet};
 
 use super::{
     cache::CachePrune,
@@ -27,7 +26,7 @@ pub(super) struct Claims(Mutex<ClaimState>);
 #[derive(Debug, Default)]
 struct ClaimState {
     /// Collectible images that were handed out since the last collection ended.
-    claimed: SortedSet<ImageId>,
+    claimed: BTreeSet<ImageId>,
     deleting: Option<ImageId>,
 }
 
@@ -99,7 +98,7 @@ impl Inner {
         let keep = snapshot.find_all(keep);
         let images = snapshot.images.values().map(|image| &image.stored);
         let mut candidates: Vec<_> = images.filter(|image| image.collectible && !keep.contains(&image.id)).collect();
-        candidates.indirect_sort_by_key(|image| image.last_tag_time);
+        candidates.sort_by_key(|image| image.last_tag_time);
         for candidate in candidates {
             if self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)? && usage()? < target {
                 break;
@@ -163,7 +162,7 @@ impl Inner {
 
 impl Snapshot {
     /// Returns the images that these references or digests name.
-    pub(super) fn find_all(&self, names: &[String]) -> SortedSet<ImageId> {
+    pub(super) fn find_all(&self, names: &[String]) -> BTreeSet<ImageId> {
         let by_digest = |name: &str| self.with_digest(&name.rsplit('@').next()?.parse().ok()?);
         let find = |name: &String| self.resolve(name).ok().map(|(id, _)| id).or_else(|| by_digest(name));
         names.iter().filter_map(find).collect()

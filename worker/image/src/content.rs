@@ -5,13 +5,13 @@
 //! layer, and it is never replaced. A record refers to it only after a sync. All functions block.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, Read, Write},
     path::Path,
 };
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 
 use super::{
     archive::{self, Compression},
@@ -34,8 +34,8 @@ pub(super) struct LayerBlob {
 #[derive(Debug, Default)]
 pub(super) struct Referenced {
     /// Chain IDs.
-    pub(super) layers: SortedSet<Digest>,
-    pub(super) blobs: SortedSet<Digest>,
+    pub(super) layers: BTreeSet<Digest>,
+    pub(super) blobs: BTreeSet<Digest>,
 }
 
 impl LayerBlob {

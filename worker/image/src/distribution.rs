@@ -3,9 +3,8 @@
 //! Docker Hub counts each manifest download as a pull. The last result for each reference is therefore remembered, and
 //! reused if a HEAD request with the caller's credentials returns the same digest.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-
-use shoal_collections::SortedMap;
 
 use super::{
     config::RegistryAuth,
@@ -34,7 +33,7 @@ pub struct Distribution {
 
 #[derive(Debug, Default)]
 pub(super) struct DistributionCache {
-    by_reference: Mutex<SortedMap<Reference, Distribution>>,
+    by_reference: Mutex<BTreeMap<Reference, Distribution>>,
 }
 
 impl DistributionCache {
@@ -57,7 +56,7 @@ impl DistributionCache {
         by_reference.insert(reference.clone(), found.clone());
     }
 
-    fn lock(&self) -> MutexGuard<'_, SortedMap<Reference, Distribution>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Reference, Distribution>> {
         self.by_reference.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

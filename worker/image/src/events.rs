@@ -1,8 +1,7 @@
 //! Image events, with Docker's actions and attributes. The store reports them to one listener, which publishes them.
 
+use std::collections::BTreeMap;
 use std::{fmt, sync::OnceLock};
-
-use shoal_collections::SortedMap;
 
 use super::{
     digest::ImageId,
@@ -19,7 +18,7 @@ pub struct ImageEvent {
     /// The familiar reference for `pull` and `push`, and otherwise the image ID.
     pub id: String,
     /// `name`, and the image's labels.
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 #[derive(Default)]

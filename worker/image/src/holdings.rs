@@ -3,9 +3,9 @@
 //! An image's digests are its ID and those of the manifests and indexes that lead to it. The ID is the only digest of an
 //! image that was never in a registry, and no push or tag changes it. No I/O.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::{IndirectSort, SortedSet};
 use tokio::sync::watch;
 
 use super::{
@@ -32,7 +32,7 @@ impl ImageStore {
     pub fn held(&self) -> Vec<HeldImage> {
         let snapshot = self.snapshot();
         let mut images: Vec<_> = snapshot.images.values().filter(|image| image.has_archives()).collect();
-        images.indirect_sort_by_key(|image| std::cmp::Reverse(image.stored.last_tag_time));
+        images.sort_by_key(|image| std::cmp::Reverse(image.stored.last_tag_time));
         let (mut held, in_registry) = (Vec::new(), snapshot.registry_digests());
         for image in images {
             for digest in image.stored.documents() {
@@ -45,10 +45,10 @@ impl ImageStore {
 
     /// Returns the digests of the images that can be run but not sent, because an earlier release stored them.
     #[must_use]
-    pub fn unsendable(&self) -> SortedSet<Digest> {
+    pub fn unsendable(&self) -> BTreeSet<Digest> {
         let snapshot = self.snapshot();
         let (complete, incomplete): (Vec<_>, Vec<_>) = snapshot.images.values().partition(|image| image.has_archives());
-        let sendable: SortedSet<Digest> = complete.iter().flat_map(|image| image.stored.documents()).collect();
+        let sendable: BTreeSet<Digest> = complete.iter().flat_map(|image| image.stored.documents()).collect();
         let named = snapshot.names.keys().filter_map(|name| name.digest().cloned());
         let all = incomplete.iter().flat_map(|image| image.stored.documents()).chain(named);
         all.filter(|digest| !sendable.contains(digest)).collect()
@@ -86,7 +86,7 @@ impl Snapshot {
     }
 
     /// Returns the digests that images were pulled or pushed with.
-    pub(super) fn registry_digests(&self) -> SortedSet<&Digest> {
+    pub(super) fn registry_digests(&self) -> BTreeSet<&Digest> {
         self.names.iter().filter_map(|(name, id)| name.digest().filter(|digest| **digest != id.0)).collect()
     }
 

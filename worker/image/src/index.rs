@@ -5,13 +5,13 @@
 //! content is removed last. After a crash, every image is therefore complete, and a name without an image is dropped.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_fs::chain;
 use shoal_fs::state_file::unreadable;
 use tokio::sync::watch;
@@ -100,7 +100,7 @@ pub(super) const VERSION: u32 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RepositoriesFile {
     version: u32,
-    names: SortedMap<String, ImageId>,
+    names: BTreeMap<String, ImageId>,
 }
 
 /// One image in memory.
@@ -113,11 +113,11 @@ pub(super) struct Image {
 /// A point-in-time view of the index.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Snapshot {
-    pub(super) images: SortedMap<ImageId, Arc<Image>>,
+    pub(super) images: BTreeMap<ImageId, Arc<Image>>,
     /// Includes the names of unreadable images.
-    pub(super) names: SortedMap<Reference, ImageId>,
+    pub(super) names: BTreeMap<Reference, ImageId>,
     /// Images whose record or content cannot be read, each with the message for the user.
-    pub(super) unreadable: SortedMap<ImageId, String>,
+    pub(super) unreadable: BTreeMap<ImageId, String>,
 }
 
 impl Snapshot {
@@ -191,8 +191,8 @@ impl Snapshot {
         record.parent = image.stored.parent.clone().filter(|parent| self.contains(parent));
         record.repo_tags = tagged.into_iter().map(Reference::familiar).collect();
         record.repo_digests = digested.into_iter().map(Reference::familiar).collect();
-        record.repo_tags.indirect_sort();
-        record.repo_digests.indirect_sort();
+        record.repo_tags.sort();
+        record.repo_digests.sort();
         Some(record)
     }
 
@@ -203,7 +203,7 @@ impl Snapshot {
     /// Returns the total size of all layers in bytes. Shared layers count once.
     pub(super) fn layers_size(&self) -> u64 {
         let layers = self.images.values().flat_map(|image| &image.stored.layers);
-        layers.map(|layer| (&layer.chain_id, layer.size)).collect::<SortedMap<_, _>>().values().sum()
+        layers.map(|layer| (&layer.chain_id, layer.size)).collect::<BTreeMap<_, _>>().values().sum()
     }
 
     pub(super) fn referenced(&self) -> Referenced {

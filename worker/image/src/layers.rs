@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn short_names_are_short_and_differ() {
-        let names: shoal_collections::SortedSet<_> =
+        let names: std::collections::BTreeSet<_> =
             (0..1000u32).map(|n| short_name(&Digest::sha256(&n.to_le_bytes()))).collect();
         assert_eq!(names.len(), 1000);
         assert!(names.iter().all(|name| name.len() == 16));

@@ -3,13 +3,12 @@
 //! Paths in an archive never refer to host files; members are looked up by exact path.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     io::{self, Read as _},
     sync::Arc,
 };
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_syntax::human::byte_size;
 
 use super::{
@@ -175,7 +174,7 @@ fn parse_tagged_name(name: &str) -> Result<Reference, ImageError> {
 
 /// Returns the image name from containerd's annotation, or else from the OCI annotation if that is more than a bare
 /// tag.
-fn names_from_annotations(annotations: &SortedMap<String, String>) -> Vec<Reference> {
+fn names_from_annotations(annotations: &BTreeMap<String, String>) -> Vec<Reference> {
     let full_name = annotations.get(NAME_ANNOTATION).and_then(|name| parse_tagged_name(name).ok());
     let oci_name = || {
         let name = annotations.get(TAG_ANNOTATION).filter(|name| name.contains([':', '/']));

@@ -4,8 +4,7 @@
 //! every value of the other filters.
 
 use std::cmp::Reverse;
-
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{digest::ImageId, error::ImageError, record::ImageRecord, reference::Reference, store::ImageStore};
 
@@ -55,9 +54,9 @@ impl ImageStore {
 
     /// Returns for each image the unpacked bytes of its layers that another image has too.
     #[must_use]
-    pub fn shared_sizes(&self) -> SortedMap<ImageId, u64> {
+    pub fn shared_sizes(&self) -> BTreeMap<ImageId, u64> {
         let snapshot = self.snapshot();
-        let mut users = SortedMap::new();
+        let mut users = BTreeMap::new();
         for layer in snapshot.images.values().flat_map(|image| &image.stored.layers) {
             *users.entry(&layer.chain_id).or_insert(0) += 1;
         }

@@ -3,9 +3,10 @@
 //! No I/O. The OCI and Docker formats map to the same types. A document that could be read as both a manifest and an
 //! index is rejected.
 
+use std::collections::BTreeMap;
+
 use oci_spec::image as oci;
 use serde::Deserialize;
-use shoal_collections::SortedMap;
 use shoal_syntax::go_json::decode_reply;
 
 use super::{digest::Digest, error::ImageError, json::string_map, limits, platform::Platform, record::Descriptor};
@@ -37,7 +38,7 @@ pub(super) struct Manifest {
 pub(super) struct IndexEntry {
     pub(super) descriptor: Descriptor,
     pub(super) platform: Option<Platform>,
-    pub(super) annotations: SortedMap<String, String>,
+    pub(super) annotations: BTreeMap<String, String>,
 }
 
 /// The fields of both kinds of document. `oci::ImageManifest` would reject an image whose `layers` is null or missing,
@@ -62,7 +63,7 @@ struct RawDescriptor {
     size: u64,
     platform: Option<RawPlatform>,
     #[serde(default, deserialize_with = "string_map")]
-    annotations: SortedMap<String, String>,
+    annotations: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,19 +1,18 @@
 //! Overall progress of a pull: bytes downloaded and download rate.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-
-use shoal_collections::SortedMap;
 
 use super::progress::{Counter, Progress, Status};
 
 /// The bytes of a pull, summed over its layers.
 #[derive(Debug, Default)]
 pub struct PullTotals {
-    layers: SortedMap<String, Counter>,
+    layers: BTreeMap<String, Counter>,
     /// Bytes downloaded at the previous sample.
     last_sampled: u64,
-    extracted: SortedMap<String, u64>,
+    extracted: BTreeMap<String, u64>,
     /// Extraction has advanced since the previous sample.
     is_extracting: bool,
 }

@@ -4,9 +4,9 @@
 //! seeing the files. The sender chooses no name or setting. An archive is checked before it is unpacked, so that it cannot
 //! take much more space than its own size.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
-use shoal_collections::SortedMap;
 use shoal_syntax::human::byte_size;
 use shoal_syntax::project_files::{BYTES_MAX, ENTRIES_MAX, REPOSITORY};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -166,7 +166,7 @@ async fn install(installer: &Installer, files: &ProjectFiles, tar: Blob) -> Resu
 /// Checks that each entry creates exactly one file.
 fn check_entries(archive: impl Read) -> Result<(), String> {
     let mut reader = TarReader::new(archive);
-    let mut kinds = SortedMap::new();
+    let mut kinds = BTreeMap::new();
     while let Some(entry) = reader.next_entry().map_err(|error| shoal_fs::chain(&error))? {
         let path = display_path(&entry.path);
         let Ok(mut parts) = split(&entry.path) else { return Err(format!("the path {path:?} is not valid")) };

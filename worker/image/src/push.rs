@@ -3,10 +3,10 @@
 //! Owns the steps of a push and its progress messages; `registry` implements the protocol. A pulled layer is sent as it
 //! was pulled. A layer that was made here is compressed while it is sent. Dropping the future cancels the push.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all};
-use shoal_collections::SortedMap;
 use shoal_fs::Durability;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -142,7 +142,7 @@ impl Push<'_> {
         }
         let sent = try_join_all(jobs).await?;
         let key = |layer: &ExportLayer| (layer.blob.digest.clone(), layer.blob.compress);
-        let sent: SortedMap<_, _> = distinct.into_iter().map(key).zip(sent).collect();
+        let sent: BTreeMap<_, _> = distinct.into_iter().map(key).zip(sent).collect();
         Ok(export.layers.iter().filter_map(|layer| sent.get(&key(layer)).cloned()).collect())
     }
 

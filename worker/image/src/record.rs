@@ -3,8 +3,9 @@
 //! It is parsed once from the image configuration, whose format OCI and Docker share; later code never reads the JSON.
 //! Unknown fields are ignored and missing fields get Docker's defaults.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Deserializer, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{
     digest::{Digest, ImageId},
@@ -103,7 +104,7 @@ pub struct ContainerConfig {
     #[serde(deserialize_with = "null_is_default")]
     pub working_dir: String,
     #[serde(deserialize_with = "string_map")]
-    pub labels: SortedMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// Signal that stops the container. Empty means SIGTERM.
     #[serde(deserialize_with = "null_is_default")]
     pub stop_signal: String,
@@ -228,7 +229,7 @@ fn parse_time(text: &str) -> Option<time::OffsetDateTime> {
 }
 
 fn keys_or_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    let map = Option::<SortedMap<String, serde::de::IgnoredAny>>::deserialize(deserializer)?;
+    let map = Option::<BTreeMap<String, serde::de::IgnoredAny>>::deserialize(deserializer)?;
     Ok(map.unwrap_or_default().into_keys().collect())
 }
 

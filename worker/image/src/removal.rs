@@ -4,7 +4,7 @@
 //! removed only with `force`, which removes just its names. Its layers remain until the containers are gone and it is
 //! removed again.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{
     digest::ImageId,
@@ -32,7 +32,7 @@ impl ImageStore {
     /// Fails if the image does not exist. Without `force`, also fails if it is in use or has names in several
     /// repositories.
     pub async fn remove(&self, image: &str, force: bool) -> Result<Vec<Removed>, ImageError> {
-        self.remove_except(image, force, SortedSet::new()).await
+        self.remove_except(image, force, BTreeSet::new()).await
     }
 
     /// Like [`Self::remove`], but deletes one of the swarm's `spare_copies` only with `force`.
@@ -40,7 +40,7 @@ impl ImageStore {
         &self,
         image: &str,
         force: bool,
-        spare_copies: SortedSet<ImageId>,
+        spare_copies: BTreeSet<ImageId>,
     ) -> Result<Vec<Removed>, ImageError> {
         let image = image.to_owned();
         self.blocking(move |inner| {
@@ -73,7 +73,7 @@ impl ImageStore {
             let before = writer.snapshot().layers_size();
             // Hold the lock throughout so that no container starts using one of these images.
             let uses = inner.uses.lock();
-            let used: SortedSet<&ImageId> = uses.values().flatten().collect();
+            let used: BTreeSet<&ImageId> = uses.values().flatten().collect();
             let records: Vec<ImageRecord> = writer.snapshot().records().collect();
             let mut removed = Vec::new();
             for ImageRecord { id, .. } in records.into_iter().filter(|record| should_remove(record)) {
@@ -100,7 +100,7 @@ impl Inner {
         writer: &mut Writer<'_>,
         text: &str,
         force: bool,
-        spare_copies: &SortedSet<ImageId>,
+        spare_copies: &BTreeSet<ImageId>,
     ) -> Result<Vec<Removed>, ImageError> {
         // Hold the lock throughout so that no container starts using the image.
         let uses = self.uses.lock();
@@ -187,7 +187,7 @@ fn plan(
         }
         return Ok(RemovalPlan { names: all, image: user.is_none() });
     }
-    let repositories: SortedSet<String> = all.iter().map(Reference::name).collect();
+    let repositories: BTreeSet<String> = all.iter().map(Reference::name).collect();
     let tags = all.iter().filter(|name| name.digest().is_none()).count();
     if !force && (repositories.len() > 1 || tags > 1) {
         return Err(ImageError::MultipleReferences(image));

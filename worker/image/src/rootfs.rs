@@ -7,7 +7,7 @@
 //! If another module has made `upper` a symlink, its target is the writable layer, and outlives the container.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fs::{self, DirBuilder},
     io,
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown, symlink},
@@ -15,7 +15,6 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use shoal_collections::SortedSet;
 use shoal_fs::disk::directory_size;
 
 use super::{
@@ -42,7 +41,7 @@ pub struct Rootfs {
 /// The images that each container uses.
 #[derive(Debug, Default)]
 pub(super) struct ImageUsers {
-    by_container: Mutex<HashMap<String, SortedSet<ImageId>>>,
+    by_container: Mutex<HashMap<String, BTreeSet<ImageId>>>,
 }
 
 impl ImageUsers {
@@ -57,7 +56,7 @@ impl ImageUsers {
         Ok(Self { by_container: Mutex::new(by_container) })
     }
 
-    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, SortedSet<ImageId>>> {
+    pub(super) fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, BTreeSet<ImageId>>> {
         self.by_container.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

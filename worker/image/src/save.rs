@@ -4,6 +4,7 @@
 //! images come last, so a truncated archive cannot be loaded.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, BufReader, Write},
 };
@@ -11,7 +12,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use serde_json::{Value, json};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::mpsc;
 
@@ -30,7 +30,7 @@ use super::{
 };
 
 /// An image to save, and the tags that the archive gives it.
-type Selected = (Export, SortedSet<Reference>);
+type Selected = (Export, BTreeSet<Reference>);
 
 impl ImageStore {
     /// Returns an archive of the images with these names or IDs. A repository without a tag stands for all its tags.
@@ -56,7 +56,7 @@ impl ImageStore {
                     let name = tag.map_or_else(|| text.clone(), |tag| tag.familiar());
                     return Err(ImageError::NotReproducible { name, reason, copy: export.id.0.short().to_owned() });
                 }
-                images.push((export, SortedSet::from_iter(tag)));
+                images.push((export, BTreeSet::from_iter(tag)));
             }
         }
         let (chunks, mut receiver) = mpsc::channel(limits::SAVE_CHUNKS_MAX);
@@ -83,9 +83,9 @@ impl ImageStore {
 }
 
 fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Result<(), ArchiveError> {
-    let (mut blobs, mut manifests) = (SortedMap::new(), SortedMap::new());
+    let (mut blobs, mut manifests) = (BTreeMap::new(), BTreeMap::new());
     let (mut index, mut entries) = (Vec::new(), Vec::new());
-    let mut repositories: SortedMap<String, SortedMap<&str, &str>> = SortedMap::new();
+    let mut repositories: BTreeMap<String, BTreeMap<&str, &str>> = BTreeMap::new();
     for (image, tags) in images {
         blobs.insert(&image.id.0, image.config_size);
         blobs.extend(image.layers.iter().map(|layer| (&layer.blob.digest, layer.blob.size)));

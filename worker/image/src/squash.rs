@@ -3,12 +3,11 @@
 //! The layers are merged into a temporary tree of hard links in the overlayfs format, which is then committed by copy.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     os::unix::fs::{FileTypeExt as _, MetadataExt as _, chown},
     path::{Path, PathBuf},
 };
-
-use shoal_collections::SortedMap;
 
 use super::{archive, chain::LayerChain, error::ImageError, store::ImageStore};
 
@@ -34,7 +33,7 @@ impl ImageStore {
 
 /// Merges the directories `sources`, top first, into `target`. `below` are the same directory in the base's layers.
 fn merge(sources: &[PathBuf], below: &[PathBuf], target: &Path) -> io::Result<()> {
-    let mut versions: SortedMap<_, Vec<PathBuf>> = SortedMap::new();
+    let mut versions: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
     for source in sources {
         for entry in fs::read_dir(source)? {
             let entry = entry?;

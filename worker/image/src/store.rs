@@ -3,11 +3,11 @@
 //! Longer operations, such as `pull`, `push` and `removal`, have modules of their own.
 
 use std::{
+    collections::BTreeSet,
     path::PathBuf,
     sync::{Arc, PoisonError, RwLock},
 };
 
-use shoal_collections::SortedSet;
 use shoal_spawn::spawn_blocking;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -257,8 +257,8 @@ impl Inner {
         {
             // Hold the lease lock while moving content away so that no operation starts to depend on it.
             let leased = self.leases.lock();
-            let layers: SortedSet<String> = needed.layers.iter().chain(leased.keys()).map(layers::short_name).collect();
-            let blobs: SortedSet<&str> = needed.blobs.iter().chain(leased.keys()).map(Digest::as_str).collect();
+            let layers: BTreeSet<String> = needed.layers.iter().chain(leased.keys()).map(layers::short_name).collect();
+            let blobs: BTreeSet<&str> = needed.blobs.iter().chain(leased.keys()).map(Digest::as_str).collect();
             for name in files::list_directory(&self.paths.layers())? {
                 if !layers.contains(&name) {
                     trash.push(self.move_to_trash(self.paths.layers().join(name))?);

@@ -4,12 +4,12 @@
 //! interfaces. Routes, addresses and neighbour entries go with their interfaces. Shoal adds no rules to other tables, and
 //! no policy rules on the host. Invariant: a step that fails does not stop the others.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use shoal_collections::SortedSet;
 
 use crate::ebpf::{detach_from_link, remove_programs};
 use crate::firewall::{
@@ -81,7 +81,7 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
     let links = report.check("list interfaces", routes.links()).unwrap_or_default();
     let state = report.check("read the network state", files.load()).unwrap_or_default();
     let locals = state.locals.values().filter(|local| !local_removal(local).steps.is_empty());
-    let custom: SortedSet<&String> = locals.map(|local| &local.bridge).collect();
+    let custom: BTreeSet<&String> = locals.map(|local| &local.bridge).collect();
     let (own, others): (Vec<_>, Vec<_>) =
         links.into_iter().map(|link| link.name).partition(|name| tag.owns_link(name) || custom.contains(name));
     others.iter().for_each(|name| detach_from_link(name, tag));

@@ -3,8 +3,8 @@
 //! The executor makes no decisions. It belongs to the network thread, whose namespace counts as the host's. Invariant:
 //! after a plan fails, none of its steps remain queued.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -14,7 +14,6 @@ use std::time::Instant;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::libc::{EINVAL, ENOENT, EOPNOTSUPP, EXFULL};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
-use shoal_collections::SortedSet;
 
 use super::ebpf::{FlowTable, MeshFlows, attach_reply_program};
 use super::firewall::{ReplyHook, Transaction, VIP_TABLE, Vips, container_rules};
@@ -203,7 +202,7 @@ impl Executor {
     }
 
     /// Schedules a flush of the UDP flows that reached the host's `ports` before they were published.
-    pub(super) fn flush_untranslated(&mut self, ports: SortedSet<u16>) {
+    pub(super) fn flush_untranslated(&mut self, ports: BTreeSet<u16>) {
         if let Err(error) = self.reaper.flush_untranslated(ports) {
             tracing::warn!(%error, "failed to flush UDP flows to newly published ports; they remain until they expire");
         }

@@ -7,13 +7,13 @@
 mod announcer;
 mod holder;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::Thread;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::FloatingRole;
 use tokio::sync::watch;
 
@@ -44,7 +44,7 @@ impl FloatingAddresses {
     }
 
     /// Returns the addresses that an earlier run left in the kernel.
-    pub fn existing(&self) -> Result<SortedSet<IpAddr>, NetworkError> {
+    pub fn existing(&self) -> Result<BTreeSet<IpAddr>, NetworkError> {
         let tag = Tag::of_path(&self.exec_root);
         let found =
             RouteChannel::open(0).and_then(|mut routes| routes.owned_addresses()).map_err(failed("list addresses"))?;
@@ -61,8 +61,8 @@ impl FloatingAddresses {
     /// announces one.
     pub fn set(
         &self,
-        roles: SortedMap<IpAddr, FloatingRole>,
-        announced: SortedSet<IpAddr>,
+        roles: BTreeMap<IpAddr, FloatingRole>,
+        announced: BTreeSet<IpAddr>,
         heard: Box<dyn Fn(IpAddr) + Send>,
     ) {
         let mut shared = lock(&self.shared);
@@ -110,7 +110,7 @@ fn report(last: &watch::Sender<Option<String>>, outcome: Result<(), NetworkError
 }
 
 /// Removes the floating addresses of a daemon that does not maintain them, and returns them.
-pub fn release_floating_addresses(exec_root: &Path) -> Result<SortedSet<IpAddr>, NetworkError> {
+pub fn release_floating_addresses(exec_root: &Path) -> Result<BTreeSet<IpAddr>, NetworkError> {
     let found = FloatingAddresses::new(exec_root.to_owned()).existing()?;
     if !found.is_empty() {
         Holder::new(exec_root.to_owned()).refresh()?;
@@ -120,7 +120,7 @@ pub fn release_floating_addresses(exec_root: &Path) -> Result<SortedSet<IpAddr>,
 
 /// Returns the floating addresses that any daemon has added to this host, which must not be taken for its own.
 #[must_use]
-pub fn floating_addresses() -> SortedSet<IpAddr> {
+pub fn floating_addresses() -> BTreeSet<IpAddr> {
     let found = RouteChannel::open(0).and_then(|mut routes| routes.owned_addresses()).unwrap_or_default();
     found.iter().filter(|found| found.is_floating()).map(|found| found.address).collect()
 }

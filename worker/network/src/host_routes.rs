@@ -1,6 +1,5 @@
 //! Lists the host's non-default routes, so that swarm networks can avoid those address ranges.
 
-use shoal_collections::IndirectSort;
 use shoal_proto::model::HostRoute;
 use shoal_spawn::spawn_blocking;
 
@@ -19,7 +18,7 @@ pub fn host_routes() -> Vec<HostRoute> {
         );
         Vec::new()
     });
-    routes.indirect_sort_by_key(|route| (route.subnet.prefix, *route));
+    routes.sort_by_key(|route| (route.subnet.prefix, *route));
     routes.dedup();
     routes.truncate(HOST_ROUTES_MAX);
     routes

@@ -1,9 +1,9 @@
 //! The channels on which the network thread publishes the tunnel's keys and setup, and problems that users should see.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use tokio::sync::watch;
 
 use super::tunnel_keys::KeySender;
@@ -16,11 +16,11 @@ pub(super) struct Notifications {
     /// `None` while the host needs no tunnel.
     pub(super) tunnel_setup: watch::Sender<Option<Arc<TunnelSetup>>>,
     /// The hosts that do not respond through the WireGuard tunnel.
-    pub(super) unreachable_peers: watch::Sender<SortedSet<IpAddr>>,
+    pub(super) unreachable_peers: watch::Sender<BTreeSet<IpAddr>>,
     /// Whether the host firewall drops packets that arrive through the tunnel.
     pub(super) tunnel_blocked: watch::Sender<bool>,
     /// The published ports that other processes use, with those processes.
-    pub(super) port_conflicts: watch::Sender<SortedSet<String>>,
+    pub(super) port_conflicts: watch::Sender<BTreeSet<String>>,
 }
 
 /// Sends a value unless the channel already has it.

@@ -1,8 +1,8 @@
 //! The traffic counters of the routing mesh's ports, and the choice of the ports that get them. It does no I/O.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::PortProtocol;
 
 use crate::firewall::{PortGroup, PortKey};
@@ -41,9 +41,9 @@ impl AddAssign for PortCounters {
 }
 
 /// Returns the ports to count. The smallest groups come first, so that a large range cannot displace other services.
-pub(crate) fn counted_ports(groups: &SortedMap<PortKey, PortGroup>) -> SortedSet<PortKey> {
+pub(crate) fn counted_ports(groups: &BTreeMap<PortKey, PortGroup>) -> BTreeSet<PortKey> {
     let mut groups: Vec<_> = groups.iter().collect();
-    groups.indirect_sort_by_key(|(_, group)| group.ports.len());
+    groups.sort_by_key(|(_, group)| group.ports.len());
     let ports = groups.into_iter().flat_map(|(id, group)| group.ports.keys().map(|port| (id.0, *port)));
     ports.take(COUNTED_PORTS_MAX).collect()
 }

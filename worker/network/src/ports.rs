@@ -4,6 +4,7 @@
 //! A reservation is a socket that is bound but never listens. The NAT rules in `firewall` handle the traffic.
 //! Invariant: a port stays reserved as long as its [`HeldPort`] lives.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
@@ -13,7 +14,6 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, SockaddrIn6, SockaddrStorage, bind, getsockname, setsockopt,
     socket, sockopt,
 };
-use shoal_collections::SortedSet;
 use shoal_proto::model::{HostBinding, PortProtocol};
 
 use super::{HostPort, NetworkError};
@@ -159,7 +159,7 @@ pub(super) enum BoundAt {
     /// A wildcard address.
     Everywhere,
     /// Only these specific addresses.
-    Addresses(SortedSet<IpAddr>),
+    Addresses(BTreeSet<IpAddr>),
 }
 
 /// Returns where trusted servers have bound a port: processes of root, and any process if the port is privileged. Other
@@ -168,7 +168,7 @@ pub(super) fn bound_at(protocol: PortProtocol, port: u16) -> BoundAt {
     let is_privileged = port < first_unprivileged_port();
     let sockets = sockets_with(protocol, port);
     let trusted = sockets.iter().filter(|socket| is_privileged || socket.user == "0");
-    let addresses: SortedSet<IpAddr> = trusted.filter_map(|socket| parse_proc_address(&socket.address)).collect();
+    let addresses: BTreeSet<IpAddr> = trusted.filter_map(|socket| parse_proc_address(&socket.address)).collect();
     if addresses.iter().any(IpAddr::is_unspecified) { BoundAt::Everywhere } else { BoundAt::Addresses(addresses) }
 }
 
@@ -207,7 +207,7 @@ fn socket_with(protocol: PortProtocol, port: u16) -> Option<String> {
 }
 
 /// Returns the ports that a socket listens on, or is bound to.
-pub(super) fn ports_in_use(protocol: PortProtocol) -> SortedSet<u16> {
+pub(super) fn ports_in_use(protocol: PortProtocol) -> BTreeSet<u16> {
     server_sockets(protocol).into_iter().map(|socket| socket.port).collect()
 }
 

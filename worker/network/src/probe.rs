@@ -18,13 +18,13 @@ mod liveness;
 mod path_mtu;
 mod tcp_probe;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 
 use nix::libc::{ENETDOWN, ENODEV, ENXIO};
 use rand::RngCore;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NetworkId, NodeId, PathFaults, ProbedHost};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
@@ -54,7 +54,7 @@ pub struct Prober {
 #[derive(Debug, Clone, Default)]
 struct ProbeTargets {
     network: Option<NetworkId>,
-    hosts: SortedMap<NodeId, ProbedHost>,
+    hosts: BTreeMap<NodeId, ProbedHost>,
     /// Counts changes of this host's address, each of which requires reopening the sockets.
     address_changes: u32,
 }
@@ -75,11 +75,11 @@ struct Actor<I> {
     /// The workarounds that are applied in the kernel.
     fallbacks: Fallbacks,
     /// The hosts that the WireGuard tunnel reports as unreachable.
-    tunnel_unreachable: watch::Receiver<SortedSet<IpAddr>>,
+    tunnel_unreachable: watch::Receiver<BTreeSet<IpAddr>>,
     /// Whether the host firewall drops packets that arrive through that tunnel.
     tunnel_blocked: watch::Receiver<bool>,
     /// The published ports that other processes use on this host.
-    port_conflicts: watch::Receiver<SortedSet<String>>,
+    port_conflicts: watch::Receiver<BTreeSet<String>>,
     ticks: u64,
     reported: PathFaults,
 }
@@ -123,7 +123,7 @@ impl Prober {
     }
 
     /// Sets the hosts to probe and the network to use. Without a network, incoming probes are not answered either.
-    pub fn set(&self, network: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>) {
+    pub fn set(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
         self.targets.send_modify(|targets| (targets.network, targets.hosts) = (network, hosts));
     }
 
@@ -193,14 +193,14 @@ impl<I: From<PathFaults>> Actor<I> {
     }
 
     /// Returns the watched nodes that use the fallback port. For other nodes it is not known whether it helps.
-    fn nodes_on_fallback_port(&self) -> SortedSet<NodeId> {
+    fn nodes_on_fallback_port(&self) -> BTreeSet<NodeId> {
         let targets = self.targets.borrow();
-        let active: SortedSet<IpAddr> = self.fallback_ports.active().collect();
+        let active: BTreeSet<IpAddr> = self.fallback_ports.active().collect();
         let uses_fallback = |host: &ProbedHost| host.watched && active.contains(&host.host);
         targets.hosts.iter().filter(|(_, host)| uses_fallback(host)).map(|(node, _)| *node).collect()
     }
 
-    fn tunnel_unreachable_nodes(&self) -> SortedSet<NodeId> {
+    fn tunnel_unreachable_nodes(&self) -> BTreeSet<NodeId> {
         let (targets, unreachable) = (self.targets.borrow(), self.tunnel_unreachable.borrow());
         targets.hosts.iter().filter(|(_, host)| unreachable.contains(&host.host)).map(|(node, _)| *node).collect()
     }
@@ -425,7 +425,7 @@ impl Sockets {
 }
 
 /// Returns the hosts that are probed continuously, with their overlay addresses.
-fn watched(hosts: &SortedMap<NodeId, ProbedHost>) -> impl Iterator<Item = (NodeId, IpAddr)> {
+fn watched(hosts: &BTreeMap<NodeId, ProbedHost>) -> impl Iterator<Item = (NodeId, IpAddr)> {
     hosts.iter().filter(|(_, host)| host.watched).map(|(node, host)| (*node, host.address))
 }
 

@@ -1,9 +1,9 @@
 //! The sockets with which hosts probe each other on a network, and the workarounds that the probes can trigger.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::NodeId;
 
 use super::plan::TunnelDevice;
@@ -28,9 +28,9 @@ pub struct ProbeSockets {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fallbacks {
     /// The hosts to which packets are sent on the fallback port.
-    pub fallback_port_to: SortedSet<IpAddr>,
+    pub fallback_port_to: BTreeSet<IpAddr>,
     /// The hosts from which packets are accepted on the fallback port.
-    pub fallback_port_from: SortedSet<IpAddr>,
+    pub fallback_port_from: BTreeSet<IpAddr>,
     /// Computes checksums in software instead of offloading them to the NIC.
     pub software_checksums: bool,
 }

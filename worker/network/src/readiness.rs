@@ -1,11 +1,11 @@
 //! Waits until a container listens on its TCP ports, and reports on which IP families. This polls, because the kernel
 //! sends no notification.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{AddressFamilies, Listening};
 use shoal_spawn::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,7 @@ use super::netlink::{Listeners, ListeningPorts};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PortReadiness {
     /// The ports that nothing listened on before the timeout.
-    pub closed: SortedSet<u16>,
+    pub closed: BTreeSet<u16>,
     /// The IP families on which all the other ports are open.
     pub listening: Listening,
 }
@@ -27,7 +27,7 @@ pub struct PortReadiness {
 ///
 /// # Errors
 /// Fails if the namespace is gone or the kernel lacks `sock_diag`.
-pub async fn await_listeners(namespace: &Path, ports: &SortedSet<u16>, limit: Duration) -> io::Result<PortReadiness> {
+pub async fn await_listeners(namespace: &Path, ports: &BTreeSet<u16>, limit: Duration) -> io::Result<PortReadiness> {
     let deadline = Instant::now() + limit;
     let namespace = namespace.to_owned();
     let mut listeners = spawn_blocking(move || Listeners::open(&namespace)).await??;
@@ -48,8 +48,8 @@ pub async fn await_listeners(namespace: &Path, ports: &SortedSet<u16>, limit: Du
 }
 
 impl PortReadiness {
-    fn from_listeners(ports: &SortedSet<u16>, listened: &ListeningPorts) -> Self {
-        let (open, closed): (SortedSet<u16>, SortedSet<u16>) =
+    fn from_listeners(ports: &BTreeSet<u16>, listened: &ListeningPorts) -> Self {
+        let (open, closed): (BTreeSet<u16>, BTreeSet<u16>) =
             ports.iter().partition(|port| listened.iter().any(|ports| ports.contains(port)));
         let [ipv4, ipv6] = listened.each_ref().map(|listened| !open.is_empty() && open.is_subset(listened));
         let listening = match (ipv4, ipv6) {

@@ -4,6 +4,7 @@
 //! replaced atomically but not synced, because the kernel objects that they describe do not survive a power loss
 //! either. `actor` interprets the contents.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -11,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{Cidr, NetworkId};
 
@@ -38,10 +38,10 @@ pub(super) struct NetworkState {
     #[serde(default)]
     pub(super) data_path_addr: Option<IpAddr>,
     /// Overlay networks on this host.
-    pub(super) networks: SortedMap<NetworkId, OverlayRecord>,
+    pub(super) networks: BTreeMap<NetworkId, OverlayRecord>,
     /// Host-local networks.
     #[serde(default)]
-    pub(super) locals: SortedMap<NetworkId, LocalRecord>,
+    pub(super) locals: BTreeMap<NetworkId, LocalRecord>,
 }
 
 /// The persisted state of a container's endpoint.
@@ -97,8 +97,8 @@ impl StateFiles {
         write(&self.root.join("network.json"), state)
     }
 
-    pub(super) fn load_endpoints(&self) -> Result<SortedMap<String, EndpointRecord>, NetworkError> {
-        let mut endpoints = SortedMap::new();
+    pub(super) fn load_endpoints(&self) -> Result<BTreeMap<String, EndpointRecord>, NetworkError> {
+        let mut endpoints = BTreeMap::new();
         for path in entries(&self.endpoints())? {
             if path.extension().is_some_and(|extension| extension == "json")
                 && let Some(endpoint) = read::<EndpointRecord>(&path)?

@@ -2,9 +2,9 @@
 //!
 //! This module does no I/O. `actor` supplies the existing routes and endpoints.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::Cidr;
 
 use super::AddressPool;
@@ -45,7 +45,7 @@ pub(super) fn gateway(subnet: Cidr) -> Option<Cidr> {
 pub(super) fn next_in_range(
     subnet: Cidr,
     range: Option<Cidr>,
-    taken: &SortedSet<IpAddr>,
+    taken: &BTreeSet<IpAddr>,
     last: Option<IpAddr>,
 ) -> Option<IpAddr> {
     let ((lowest, highest), (first, end)) = (subnet.bounds(), range.unwrap_or(subnet).bounds());
@@ -108,7 +108,7 @@ mod tests {
     fn allocation_wraps_around_and_runs_out() {
         let subnet = cidr("172.17.0.0/29");
         let address = |last: u8| IpAddr::from([172, 17, 0, last]);
-        let mut taken = SortedSet::from([address(1)]);
+        let mut taken = BTreeSet::from([address(1)]);
         let mut last = None;
         for expected in [2, 3, 4, 5, 6] {
             last = next_in_range(subnet, None, &taken, last);
@@ -124,7 +124,7 @@ mod tests {
     fn a_range_bounds_addresses() {
         let subnet = cidr("10.9.0.0/24");
         let address = |last: u8| IpAddr::from([10, 9, 0, last]);
-        let mut taken = SortedSet::from([address(1)]);
+        let mut taken = BTreeSet::from([address(1)]);
         assert_eq!(next_in_range(subnet, None, &taken, None), Some(address(2)));
         let range = Some(cidr("10.9.0.128/30"));
         let mut last = None;

@@ -1,30 +1,30 @@
 //! Per-task traffic counters. The kernel already keeps them in each network namespace, and they are read only on
 //! request.
 
+use std::collections::BTreeMap;
 use std::fs::{File, read_to_string};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::sched::{CloneFlags, setns};
-use shoal_collections::SortedMap;
 use shoal_proto::model::{TaskId, TaskTraffic};
 use shoal_spawn::spawn_blocking;
 
 use super::netlink::on_temporary_thread;
 
 /// Reads the traffic counters of these tasks from their namespaces. Tasks that no longer exist are omitted.
-pub async fn count_traffic(namespaces: SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic> {
+pub async fn count_traffic(namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
     // One thread visits all of them.
     let counting = spawn_blocking(move || on_temporary_thread(|| Ok(count_all(&namespaces))));
     match counting.await {
         Ok(Ok(counted)) => counted,
         Ok(Err(error)) => {
             tracing::warn!(%error, "failed to read task traffic counters");
-            SortedMap::new()
+            BTreeMap::new()
         }
         Err(error) => {
             tracing::warn!(%error, "failed to read task traffic counters");
-            SortedMap::new()
+            BTreeMap::new()
         }
     }
 }
@@ -36,8 +36,8 @@ pub(super) fn bytes_received(link: &str) -> io::Result<u64> {
     Ok(received)
 }
 
-fn count_all(namespaces: &SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic> {
-    let mut counted = SortedMap::new();
+fn count_all(namespaces: &BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
+    let mut counted = BTreeMap::new();
     for (task, namespace) in namespaces {
         match count(namespace) {
             Ok(traffic) => drop(counted.insert(*task, traffic)),
@@ -60,7 +60,7 @@ fn traffic(protocols: &str, links: &str) -> TaskTraffic {
     let mut lines = protocols.lines().filter_map(|line| line.strip_prefix("Tcp:"));
     let names = lines.next().unwrap_or_default().split_whitespace();
     let values = lines.next().unwrap_or_default().split_whitespace().map(|value| value.parse().unwrap_or(0));
-    let tcp: SortedMap<&str, u64> = names.zip(values).collect();
+    let tcp: BTreeMap<&str, u64> = names.zip(values).collect();
     let count = |name: &str| tcp.get(name).copied().unwrap_or(0);
     let (mut bytes_received, mut bytes_sent) = (0, 0);
     for (_, received, sent) in link_bytes(links).filter(|(name, ..)| *name != "lo") {

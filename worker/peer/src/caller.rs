@@ -4,12 +4,12 @@
 //! gets rights in two ways: it passes [`Caller::require_manager`], or the leader has named its ID for the request, in an
 //! image grant or as the target of a move. The leader withdraws both when it removes a node.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use shoal_collections::SortedSet;
 use shoal_proto::model::{NodeId, Role};
 
 use crate::limits::MANAGER_CHECK_LIFETIME;
@@ -93,14 +93,14 @@ fn split_by_ip(addresses: &[String], ip: IpAddr) -> (Vec<&str>, Vec<&str>) {
 pub(crate) struct FoundManagers {
     list: Vec<String>,
     expires: Option<Instant>,
-    nodes: SortedSet<NodeId>,
+    nodes: BTreeSet<NodeId>,
 }
 
 impl FoundManagers {
     /// Returns the nodes, after forgetting them if they were found for another list or too long ago.
-    fn in_list(&mut self, list: &[String], now: Instant) -> &mut SortedSet<NodeId> {
+    fn in_list(&mut self, list: &[String], now: Instant) -> &mut BTreeSet<NodeId> {
         if self.list != list || self.expires.is_none_or(|expires| expires <= now) {
-            *self = Self { list: list.to_vec(), expires: Some(now + MANAGER_CHECK_LIFETIME), nodes: SortedSet::new() };
+            *self = Self { list: list.to_vec(), expires: Some(now + MANAGER_CHECK_LIFETIME), nodes: BTreeSet::new() };
         }
         &mut self.nodes
     }

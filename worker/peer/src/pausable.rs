@@ -4,6 +4,7 @@
 //! The caller probes the other host instead. Shutting down the writing half sends only TLS's close_notify, and TCP's
 //! FIN means that the stream was dropped. Reading fails if the other end dropped the stream without shutting it down.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
@@ -12,7 +13,6 @@ use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 
 use rustix::net::{Shutdown, shutdown, sockopt};
-use shoal_collections::SortedMap;
 use shoal_spawn::boxed;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -94,7 +94,7 @@ struct Probe {
 
 impl Probe {
     fn shared(address: SocketAddr) -> Arc<Self> {
-        static PROBES: std::sync::Mutex<SortedMap<SocketAddr, Arc<Probe>>> = std::sync::Mutex::new(SortedMap::new());
+        static PROBES: std::sync::Mutex<BTreeMap<SocketAddr, Arc<Probe>>> = std::sync::Mutex::new(BTreeMap::new());
         let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
         probes.retain(|_, probe| Arc::strong_count(probe) > 1);
         Arc::clone(probes.entry(address).or_insert_with(|| Arc::new(Self { address, last_response: Mutex::default() })))

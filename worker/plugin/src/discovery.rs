@@ -1,12 +1,12 @@
 //! Plugin discovery: finds sockets and spec files in the directories that Docker searches.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use shoal_collections::SortedSet;
 
 use crate::PluginError;
 use crate::limits::SPEC_BYTES_MAX;
@@ -68,7 +68,7 @@ impl Directories {
     }
 
     /// Returns the names of all plugins that have a socket or a valid spec file.
-    pub(crate) fn names(&self) -> SortedSet<String> {
+    pub(crate) fn names(&self) -> BTreeSet<String> {
         let entries = self.specs.iter().chain([&self.sockets]).flat_map(std::fs::read_dir).flatten().flatten();
         let plugin = |file: String| {
             let stem = [".sock", ".spec", ".json"].into_iter().find_map(|extension| file.strip_suffix(extension));

@@ -3,13 +3,13 @@
 //! A managed plugin hides a socket plugin of the same name. `NAME` and `NAME:latest` are the same plugin. No lock is
 //! held while a plugin is called.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::SystemTime;
 
 use futures_util::future::join_all;
 use serde::Deserialize;
-use shoal_collections::{SortedMap, SortedSet};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +38,7 @@ pub struct Registration {
 }
 
 /// The name of each available plugin, once for each of its capabilities.
-pub type Drivers = SortedSet<(Capability, String)>;
+pub type Drivers = BTreeSet<(Capability, String)>;
 
 /// Marks a plugin as in use until it is dropped.
 #[derive(Debug)]
@@ -56,13 +56,13 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     /// By ID.
-    managed: SortedMap<String, Registration>,
+    managed: BTreeMap<String, Registration>,
     /// The interfaces that each socket plugin named when it was activated.
-    activated: SortedMap<String, (Instance, Vec<String>)>,
+    activated: BTreeMap<String, (Instance, Vec<String>)>,
     /// The socket plugins that the last scan reached.
     scanned: Drivers,
     /// By short name.
-    references: SortedMap<String, Weak<()>>,
+    references: BTreeMap<String, Weak<()>>,
 }
 
 /// Identifies a run of a socket plugin, which creates a new socket when it restarts.
@@ -128,7 +128,7 @@ impl Plugins {
 
     /// Returns the names of the plugins that may have a capability now, without calling any.
     #[must_use]
-    pub fn candidates(&self, capability: Capability) -> SortedSet<String> {
+    pub fn candidates(&self, capability: Capability) -> BTreeSet<String> {
         let (mut names, state) = (self.0.directories.names(), self.state());
         names.retain(|name| {
             let lacks_it = |(_, interfaces): &(_, Vec<String>)| !capabilities(interfaces).contains(&capability);

@@ -3,6 +3,7 @@
 //! A connection begins with one byte that carries descriptors. Then each request gets one reply. Messages have a
 //! tag byte and a length of four bytes before them. Between replies, the proxy may send a tag alone to ask for a sample.
 
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -13,7 +14,6 @@ use rustix::net::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 use shoal_proto::codec;
 use shoal_proto::model::{LoadReport, RouteDiff, ServiceId, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -43,7 +43,7 @@ pub struct Reply {
     /// A task that was removed only just now still has open requests.
     pub is_draining: bool,
     /// All removed tasks that still have open requests.
-    pub busy_tasks: SortedSet<TaskId>,
+    pub busy_tasks: BTreeSet<TaskId>,
     /// Those that have had a request.
     pub routes: Vec<Traffic>,
     pub tasks: Vec<Traffic>,

@@ -1,14 +1,13 @@
 //! The routes in the form in which requests are matched. A new table takes over the connections and counters of the last.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     ForwardAuth, HostRecord, LoadReport, Middleware, ProxySettings, Route, RouteBackend, RouteKey, RouteRecord,
     RouteSpec, RouteTable, ServiceId, ServiceRecord, Side, TaskId,
@@ -32,7 +31,7 @@ pub(crate) struct Table {
     hosts: HashMap<String, Host>,
     /// The certificate of the host that is first in the alphabet.
     pub(crate) default_key: Option<Arc<CertifiedKey>>,
-    services: SortedMap<ServiceId, Arc<Service>>,
+    services: BTreeMap<ServiceId, Arc<Service>>,
     /// Asks the daemon to take a sample.
     pub(crate) urgent: Arc<Notify>,
 }
@@ -84,13 +83,13 @@ type Endpoint = (u16, Option<Arc<Trust>>);
 struct Service {
     record: Arc<ServiceRecord>,
     rules: Vec<Arc<Rule>>,
-    upstreams: SortedMap<(Endpoint, Side), Arc<Upstream>>,
+    upstreams: BTreeMap<(Endpoint, Side), Arc<Upstream>>,
     /// By the name of their secret.
-    users: SortedMap<String, Arc<Users>>,
+    users: BTreeMap<String, Arc<Users>>,
     split: Option<Arc<Split>>,
     gauge: Option<Arc<Gauge>>,
     /// By the task's name, so that a slot's counters go on across updates.
-    tasks: SortedMap<String, Arc<Counters>>,
+    tasks: BTreeMap<String, Arc<Counters>>,
 }
 
 impl Host {
@@ -178,7 +177,7 @@ impl Table {
                 next.default_key = next.default_key.or_else(|| host.key.clone());
             }
         }
-        next.hosts.values_mut().for_each(|host| host.rules.indirect_sort_by_key(|rule| Reverse(rule.route.path.len())));
+        next.hosts.values_mut().for_each(|host| host.rules.sort_by_key(|rule| Reverse(rule.route.path.len())));
         for (id, service) in &self.services {
             for (key, upstream) in &service.upstreams {
                 if !next.services.get(id).is_some_and(|kept| kept.upstreams.contains_key(key)) {
@@ -195,7 +194,7 @@ impl Table {
 
     pub(crate) fn sample(&self) -> LoadReport {
         let mut report = LoadReport::default();
-        let requests = report.requests.insert(SortedMap::new());
+        let requests = report.requests.insert(BTreeMap::new());
         for (id, service) in &self.services {
             if let Some(gauge) = &service.gauge {
                 // A WebSocket may be older than the gauge.
@@ -242,7 +241,7 @@ impl Service {
         &mut self,
         last: &Self,
         side: Side,
-        backends: &SortedMap<TaskId, RouteBackend>,
+        backends: &BTreeMap<TaskId, RouteBackend>,
         removed: &mut Vec<Arc<Backend>>,
     ) {
         for RouteBackend { name, .. } in backends.values() {
@@ -251,7 +250,7 @@ impl Service {
             self.tasks.insert(name.clone(), counters);
         }
         let endpoints = routes(&self.record).map(|(route, spec)| (route.port, Trust::of(spec, &self.record)));
-        for (port, trust) in endpoints.collect::<SortedSet<Endpoint>>() {
+        for (port, trust) in endpoints.collect::<BTreeSet<Endpoint>>() {
             let key = ((port, trust.clone()), side);
             let upstream = last.upstreams.get(&key).cloned().unwrap_or_else(|| Upstream::new(trust));
             let known = upstream.backends.load_full();
@@ -287,7 +286,7 @@ impl Service {
         let record = &self.record;
         let known: HashMap<String, _> = last.rules.iter().map(|rule| (rule.route.to_string(), rule)).collect();
         let middleware = specs(record).iter().filter_map(|spec| spec.middleware.as_ref());
-        let identity: SortedSet<&String> = middleware.flat_map(|options| &options.identity_headers).collect();
+        let identity: BTreeSet<&String> = middleware.flat_map(|options| &options.identity_headers).collect();
         let identity: Vec<String> = identity.into_iter().cloned().collect();
         let rule = |(route, spec): (&Route, &Arc<RouteSpec>)| {
             let known = known.get(&route.to_string());

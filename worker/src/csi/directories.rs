@@ -7,12 +7,12 @@
 //! A managed plugin does not see the exec root. It gets Docker's paths in its own file system, and `published` in the exec
 //! root is a symbolic link to where the host sees that mount.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, symlink};
 use std::path::{Path, PathBuf};
 
-use shoal_collections::SortedSet;
 use shoal_fs::{mount_table, sync_directory};
 use shoal_plugin::Registration;
 use shoal_proto::model::{VolumeAssignment, VolumeId};
@@ -41,8 +41,8 @@ impl VolumeDirectories {
     }
 
     /// Lists the volumes that a plugin may have staged or published.
-    pub(super) fn list(&self) -> io::Result<SortedSet<VolumeId>> {
-        let mut volumes = SortedSet::new();
+    pub(super) fn list(&self) -> io::Result<BTreeSet<VolumeId>> {
+        let mut volumes = BTreeSet::new();
         for directory in [&self.mounts, &self.records] {
             let entries = match fs::read_dir(directory) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -218,7 +218,7 @@ mod tests {
         write_record(&directories.of(id).record, "san=disk1").unwrap();
         let error = directories.of(id).unmount(&CsiPlugins::default()).await.unwrap_err();
         assert!(error.to_string().contains("no CSI plugin san"), "{error}");
-        assert_eq!(directories.list().unwrap(), SortedSet::from([id]));
+        assert_eq!(directories.list().unwrap(), BTreeSet::from([id]));
     }
 
     #[tokio::test]

@@ -4,10 +4,10 @@
 //! shutdown unmounts all volumes. Invariant: a volume is never unmounted, or reported as released, while a container
 //! uses it or is being created with it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_engine::Engine;
 use shoal_plugin::Reference;
 use shoal_proto::model::{
@@ -33,9 +33,9 @@ use crate::limits::{
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterVolumes {
     /// `None` until the first assignment arrives from the managers.
-    assigned: watch::Sender<Option<SortedMap<VolumeId, Arc<VolumeAssignment>>>>,
+    assigned: watch::Sender<Option<BTreeMap<VolumeId, Arc<VolumeAssignment>>>>,
     /// Each volume's mount, or the error from the last attempt.
-    mounted: watch::Sender<SortedMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
+    mounted: watch::Sender<BTreeMap<VolumeId, Result<Arc<MountedVolume>, String>>>,
     released: watch::Sender<ReleasedVolumes>,
     node_info: watch::Sender<NodePlugins>,
     /// Whether any volume is mounted, or may be.
@@ -79,7 +79,7 @@ impl ClusterVolumes {
 
     /// Clears all volume assignments after the node leaves the swarm.
     pub(crate) fn leave(&self) {
-        self.assigned.send_replace(Some(SortedMap::new()));
+        self.assigned.send_replace(Some(BTreeMap::new()));
     }
 
     pub(crate) fn is_any_present(&self) -> bool {
@@ -99,7 +99,7 @@ impl ClusterVolumes {
     /// host powers off cannot move to another node.
     pub(crate) async fn await_release(&self) {
         let mut assigned = self.assigned.subscribe();
-        let is_released = assigned.wait_for(|all| all.as_ref().is_none_or(SortedMap::is_empty));
+        let is_released = assigned.wait_for(|all| all.as_ref().is_none_or(BTreeMap::is_empty));
         // The timeout is normal if the task has no other node, or no manager is reachable.
         drop(timeout(CSI_RELEASE_TIMEOUT, is_released).await);
     }
@@ -150,7 +150,7 @@ pub(crate) struct Mounter {
     containers: Engine,
     directories: VolumeDirectories,
     /// Volumes that a plugin may have staged or published.
-    present: SortedMap<VolumeId, MountState>,
+    present: BTreeMap<VolumeId, MountState>,
     /// Plugin calls in progress. A mount returns `Some` and an unmount returns `None`.
     calls: JoinSet<(VolumeId, Result<Option<MountedVolume>, CsiError>)>,
 }
@@ -168,7 +168,7 @@ impl Mounter {
     /// Creates a mounter. It does nothing until [`Mounter::run`].
     pub(crate) fn new(volumes: ClusterVolumes, containers: Engine, config: &WorkerConfig) -> Self {
         let directories = VolumeDirectories::new(&config.data_root, &config.exec_root);
-        let present = SortedMap::new();
+        let present = BTreeMap::new();
         Self { volumes, plugins: config.csi_plugins.clone(), containers, directories, present, calls: JoinSet::new() }
     }
 
@@ -225,20 +225,20 @@ impl Mounter {
     fn reconcile(&mut self) -> bool {
         let is_shutting_down = *self.volumes.shutdown.borrow() != Shutdown::NotRequested;
         let assigned = self.volumes.assigned.borrow().clone();
-        let Some(assigned) = assigned.or_else(|| is_shutting_down.then(SortedMap::new)) else { return true };
-        let (mut wanted, leaving): (SortedMap<_, _>, SortedMap<_, _>) =
+        let Some(assigned) = assigned.or_else(|| is_shutting_down.then(BTreeMap::new)) else { return true };
+        let (mut wanted, leaving): (BTreeMap<_, _>, BTreeMap<_, _>) =
             assigned.into_iter().partition(|(_, volume)| volume.1.state == PublicationState::Published);
         if is_shutting_down {
             wanted.clear();
         }
-        let mut up_to_date = SortedSet::new();
+        let mut up_to_date = BTreeSet::new();
         self.volumes.mounted.send_modify(|all| {
             all.retain(|id, it| {
                 wanted.get(id).is_some_and(|assigned| !it.as_ref().is_ok_and(|it| it.since != assigned.1.since))
             });
             up_to_date.extend(all.iter().filter(|(_, it)| it.is_ok()).map(|(id, _)| *id));
         });
-        let pending: SortedSet<VolumeId> =
+        let pending: BTreeSet<VolumeId> =
             wanted.keys().chain(self.present.keys()).copied().filter(|id| !up_to_date.contains(id)).collect();
         pending.iter().for_each(|id| self.start_operation(*id, wanted.get(id).cloned()));
         let gone = leaving.iter().filter(|(id, _)| !self.present.contains_key(id));

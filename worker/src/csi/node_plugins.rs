@@ -1,7 +1,8 @@
 //! Keeps the plugins in the node's description up to date, as they are started, enabled, stopped and disabled.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
-use shoal_collections::SortedMap;
 use shoal_plugin::{Capability, Drivers};
 use shoal_proto::model::{CsiNode, Plugin};
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use crate::limits::CSI_RETRY;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct NodePlugins {
     /// The `NodeGetInfo` results of the CSI plugins that have responded.
-    pub(crate) csi: SortedMap<String, CsiNode>,
+    pub(crate) csi: BTreeMap<String, CsiNode>,
     /// The volume and log plugins.
     pub(crate) drivers: Vec<Plugin>,
 }

@@ -2,13 +2,12 @@
 //! are idempotent. As CSI requires, a call that returned `UNIMPLEMENTED` is not repeated until the plugin has restarted.
 
 // tidy: allow code-size: the generated protobuf types have B-trees
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_plugin::{Capability, Drivers, PluginError, Plugins, Registration};
 use shoal_proto::grpc::csi::controller_client::ControllerClient;
 use shoal_proto::grpc::csi::node_client::NodeClient;
@@ -27,13 +26,13 @@ use crate::limits::{CSI_CALL_TIMEOUT, CSI_RESPONSE_BYTES_MAX};
 /// This node's CSI plugins: those that `--csi-plugin` names, and the managed ones. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct CsiPlugins {
-    sockets: Arc<SortedMap<String, PathBuf>>,
+    sockets: Arc<BTreeMap<String, PathBuf>>,
     registry: Plugins,
     unimplemented: Arc<Mutex<UnimplementedCalls>>,
 }
 
 /// The calls that returned `UNIMPLEMENTED`, by socket, with its modification time. A restarted plugin has a new one.
-type UnimplementedCalls = SortedMap<(PathBuf, &'static str), Option<SystemTime>>;
+type UnimplementedCalls = BTreeMap<(PathBuf, &'static str), Option<SystemTime>>;
 
 #[derive(Debug)]
 struct Plugin<'a> {
@@ -160,7 +159,7 @@ impl CsiPlugins {
     }
 
     /// Returns the names of the plugins that may have a node service.
-    pub(super) fn node_names(&self, drivers: &Drivers) -> SortedSet<String> {
+    pub(super) fn node_names(&self, drivers: &Drivers) -> BTreeSet<String> {
         let managed = drivers.iter().filter(|(capability, _)| *capability == Capability::CsiNode);
         managed.map(|(_, name)| name).chain(self.sockets.keys()).cloned().collect()
     }

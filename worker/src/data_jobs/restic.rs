@@ -10,7 +10,6 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
-use shoal_collections::IndirectSort;
 use shoal_proto::model::{Repository, Timestamp};
 use time::OffsetDateTime;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
@@ -178,7 +177,7 @@ impl Restic {
             tags: it.tags,
         };
         let mut entries: Vec<BackupEntry> = listed.into_iter().map(entry).collect();
-        entries.indirect_sort_by_key(|entry| entry.time);
+        entries.sort_by_key(|entry| entry.time);
         Ok(entries)
     }
 }

@@ -4,13 +4,13 @@
 //! once they are on disk. It accepts one connection for each job, from the job's node. A second one learns why the first
 //! ended.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedMap;
 use shoal_peer::{Caller, Handler, Stream};
 use shoal_proto::model::{DataJobId, DataJobSuccess, DataWork, StagedCopy, Tree};
 use shoal_spawn::spawn_blocking;
@@ -38,7 +38,7 @@ struct Offer {
 
 /// What this node has sent to each copy. Without it, both nodes read all of their data once.
 #[derive(Debug, Default)]
-pub(super) struct Senders(Mutex<SortedMap<DataJobId, Sent>>);
+pub(super) struct Senders(Mutex<BTreeMap<DataJobId, Sent>>);
 
 #[derive(Debug)]
 struct Sent {
@@ -48,7 +48,7 @@ struct Sent {
 }
 
 impl Senders {
-    fn all(&self) -> MutexGuard<'_, SortedMap<DataJobId, Sent>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<DataJobId, Sent>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -131,7 +131,7 @@ impl Destination for Upload<'_> {
 
 /// The handler of the peer service, with this node's jobs.
 #[derive(Debug)]
-pub(super) struct Receiver(pub(super) watch::Receiver<SortedMap<DataJobId, Arc<Job>>>);
+pub(super) struct Receiver(pub(super) watch::Receiver<BTreeMap<DataJobId, Arc<Job>>>);
 
 #[async_trait]
 impl Handler for Receiver {

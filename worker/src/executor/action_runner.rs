@@ -1,11 +1,10 @@
 //! Performs the core's actions and returns their results as inputs. It makes no decisions, and limits concurrency.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::PortReadiness;
 use shoal_proto::model::{ImagePeer, NetworkId, PullCredentials, TaskId};
 use shoal_worker_core::{
@@ -263,7 +262,7 @@ impl ActionRunner {
     }
 
     /// Waits for listeners on a task's ports. If the check itself fails, the task is not delayed.
-    async fn await_ports(&self, task: TaskId, ports: &SortedSet<u16>, limit: Duration) -> PortReadiness {
+    async fn await_ports(&self, task: TaskId, ports: &BTreeSet<u16>, limit: Duration) -> PortReadiness {
         let namespace = self.endpoint_of(task).map(|endpoint| endpoint.namespace);
         let Some(namespace) = namespace else { return PortReadiness::default() };
         self.endpoints.await_ports(&namespace, ports, limit).await.unwrap_or_else(|failure| {
@@ -272,7 +271,7 @@ impl ActionRunner {
         })
     }
 
-    fn namespaces(&self) -> SortedMap<TaskId, PathBuf> {
+    fn namespaces(&self) -> BTreeMap<TaskId, PathBuf> {
         let known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
         known.iter().map(|(task, endpoint)| (*task, endpoint.namespace.clone())).collect()
     }

@@ -1,12 +1,12 @@
 //! Implements the executor's trait for the networks.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use shoal_async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::probe::Prober;
 use shoal_network::{
     Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, FloatingAddresses, HostPort,
@@ -86,20 +86,20 @@ impl Endpoints for SwarmEndpoints {
         self.prober.get_or_init(|| Prober::spawn(self.networks.actor().clone(), inputs));
     }
 
-    fn probe(&self, network: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>) {
+    fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
         if let Some(prober) = self.prober.get() {
             prober.set(network, hosts);
         }
     }
 
-    fn existing_floating(&self) -> Result<SortedSet<IpAddr>, Failure> {
+    fn existing_floating(&self) -> Result<BTreeSet<IpAddr>, Failure> {
         self.floating.existing().map_err(failure)
     }
 
     fn set_floating(
         &self,
-        roles: SortedMap<IpAddr, FloatingRole>,
-        announced: SortedSet<IpAddr>,
+        roles: BTreeMap<IpAddr, FloatingRole>,
+        announced: BTreeSet<IpAddr>,
         inputs: mpsc::Sender<Input>,
     ) {
         // It fails only if the driver has stopped.
@@ -155,7 +155,7 @@ impl Endpoints for SwarmEndpoints {
     async fn await_ports(
         &self,
         namespace: &Path,
-        ports: &SortedSet<u16>,
+        ports: &BTreeSet<u16>,
         limit: Duration,
     ) -> Result<PortReadiness, Failure> {
         await_listeners(namespace, ports, limit).await.map_err(|error| temporary(&error))
@@ -173,7 +173,7 @@ impl Endpoints for SwarmEndpoints {
         self.networks.actor().verify().await.map_err(failure)
     }
 
-    async fn traffic(&self, namespaces: SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic> {
+    async fn traffic(&self, namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
         count_traffic(namespaces).await
     }
 

@@ -1,9 +1,9 @@
 //! The actor that owns the core: feeds it inputs in batches, runs its actions and persists its state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_network::RequestedAttachments;
 use shoal_network::TunnelKeys;
 use shoal_proto::grpc::Departure;
@@ -54,7 +54,7 @@ pub(crate) struct Driver {
     inbox: mpsc::Receiver<Input>,
     outgoing: Arc<Outgoing>,
     performing: JoinSet<Vec<Input>>,
-    pulls: SortedMap<PullId, AbortHandle>,
+    pulls: BTreeMap<PullId, AbortHandle>,
     session: JoinSet<()>,
     write_queue: WriteQueue,
     saving: JoinSet<Result<(), WorkerError>>,
@@ -156,7 +156,7 @@ impl Driver {
             inbox,
             outgoing: Arc::default(),
             performing: JoinSet::new(),
-            pulls: SortedMap::new(),
+            pulls: BTreeMap::new(),
             session: JoinSet::new(),
             write_queue: WriteQueue::default(),
             saving: JoinSet::new(),
@@ -293,7 +293,7 @@ impl Driver {
                 let empty_set = AssignmentDiff { result: Revision(1), ..AssignmentDiff::default() };
                 self.after_inbox(vec![
                     Input::SessionDown,
-                    Input::AttachmentRequests(SortedMap::new()),
+                    Input::AttachmentRequests(BTreeMap::new()),
                     Input::Assignments(empty_set),
                 ])
             }

@@ -1,9 +1,9 @@
 //! Implements the executor's trait for images, with the image store and the peer service.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_image::{
     ImageError, ImageId, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth,
 };
@@ -86,7 +86,7 @@ impl Images for StoreImages {
         fetched.map(|id| id.to_string())
     }
 
-    fn set_grants(&self, grants: SortedSet<ImageGrant>) {
+    fn set_grants(&self, grants: BTreeSet<ImageGrant>) {
         self.peers.set_grants(grants);
     }
 
@@ -128,7 +128,7 @@ async fn report_progress(mut updates: mpsc::Receiver<Progress>, report: &(dyn Fn
 
 /// Merges the images of one index into one entry, and keeps the order.
 fn by_digest(images: Vec<shoal_image::HeldImage>) -> Vec<(ImageDigest, HeldImage)> {
-    let (mut merged, mut positions) = (Vec::new(), SortedMap::new());
+    let (mut merged, mut positions) = (Vec::new(), BTreeMap::new());
     for image in images {
         let Ok(digest) = image.digest.as_str().parse::<ImageDigest>() else { continue };
         let position = *positions.entry(digest).or_insert_with(|| {

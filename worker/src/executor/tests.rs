@@ -2,11 +2,11 @@
 
 mod fakes;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::grpc::Departure;
 use shoal_proto::model::{
     AssignmentSet, Cidr, Id, NetworkAssignment, NetworkId, NodeId, PeerEndpoints, Role, TaskState,
@@ -367,9 +367,9 @@ async fn the_latest_probe_targets_apply() {
             node_address: Some(own),
             tunnel_keys: Vec::new(),
             keeps_tunnel: false,
-            standalone_names: SortedMap::new(),
+            standalone_names: BTreeMap::new(),
         };
-        assignments.peers = SortedMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
+        assignments.peers = BTreeMap::from([((NetworkId::from_random(1), other), Arc::new(peer))]).into();
         leader.send_assignments(&assignments).await;
         with_timeout(leader.until_applied(n as u64 - 1)).await;
         assert_eq!(host.endpoints.probed(), [other]);
@@ -393,7 +393,7 @@ fn mesh() -> AssignmentSet {
         encrypted: false,
         ipam: Vec::new(),
     };
-    AssignmentSet { networks: SortedMap::from([(NetworkId::from_random(1), network)]), ..AssignmentSet::default() }
+    AssignmentSet { networks: BTreeMap::from([(NetworkId::from_random(1), network)]), ..AssignmentSet::default() }
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! Every method is idempotent: creating what exists and removing what does not both succeed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use shoal_async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
     DataJobAssignment, DataJobId, FloatingRole, ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId,
@@ -42,7 +42,7 @@ pub(crate) trait Images: Debug + Send + Sync {
         report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<String, FetchError>;
     /// Replaces the set of images that other nodes may fetch.
-    fn set_grants(&self, grants: SortedSet<ImageGrant>);
+    fn set_grants(&self, grants: BTreeSet<ImageGrant>);
     /// Returns the inputs that tell the core which images this node has.
     fn held(&self) -> Vec<Input>;
     /// Returns a receiver that is notified when [`Self::held`] may have changed.
@@ -72,14 +72,14 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     /// Sends probe results to the core from now on.
     fn watch(&self, inputs: mpsc::Sender<Input>);
     /// Replaces the set of probed hosts. This is synchronous, so that calls take effect in order.
-    fn probe(&self, network: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>);
+    fn probe(&self, network: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>);
     /// Lists the floating addresses that an earlier daemon added.
-    fn existing_floating(&self) -> Result<SortedSet<IpAddr>, Failure>;
+    fn existing_floating(&self) -> Result<BTreeSet<IpAddr>, Failure>;
     /// Replaces the floating addresses, and sends other hosts' announcements of them to the core.
     fn set_floating(
         &self,
-        roles: SortedMap<IpAddr, FloatingRole>,
-        announced: SortedSet<IpAddr>,
+        roles: BTreeMap<IpAddr, FloatingRole>,
+        announced: BTreeSet<IpAddr>,
         inputs: mpsc::Sender<Input>,
     );
     /// Creates a container's network namespace and interfaces.
@@ -90,7 +90,7 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     async fn await_ports(
         &self,
         namespace: &Path,
-        ports: &SortedSet<u16>,
+        ports: &BTreeSet<u16>,
         limit: Duration,
     ) -> Result<PortReadiness, Failure>;
     /// Keeps the endpoints of these containers and removes all others. Returns those that exist.
@@ -98,7 +98,7 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     /// Compares the kernel's network state with the desired state and repairs it. Returns one line per difference.
     async fn verify(&self) -> Result<Vec<String>, Failure>;
     /// Reads the traffic counters of tasks. A task whose namespace is gone is left out.
-    async fn traffic(&self, namespaces: SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic>;
+    async fn traffic(&self, namespaces: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic>;
     /// Removes all swarm networks after the node has left the swarm.
     async fn teardown(&self) -> Result<(), Failure>;
 }

@@ -1,10 +1,9 @@
 //! Checks that the target's file systems have room for the directory trees of a move.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-use shoal_collections::SortedMap;
 
 use super::StepError;
 use super::messages::TreeSize;
@@ -12,7 +11,7 @@ use crate::limits::MOVE_SPACE_MARGIN;
 
 /// Fails if the trees, which may be on different file systems, do not fit. Blocks.
 pub(super) fn check_space(trees: &[(PathBuf, TreeSize)]) -> Result<(), StepError> {
-    let mut needed: SortedMap<u64, (&Path, TreeSize)> = SortedMap::new();
+    let mut needed: BTreeMap<u64, (&Path, TreeSize)> = BTreeMap::new();
     for (path, size) in trees {
         let existing = path.ancestors().find(|path| path.exists()).unwrap_or(path);
         let (_, sum) = needed.entry(existing.metadata()?.dev()).or_insert((existing, TreeSize::default()));

@@ -1,10 +1,10 @@
 //! The target's side of a transfer: checks that the subject fits, fetches its image, and receives the passes.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
-use shoal_collections::SortedMap;
 use shoal_engine::FinalState;
 use shoal_image::{PullOrigin, Reference, Status, WantedImage};
 use shoal_proto::model::{ContainerSpec, Mount, MountKind, MoveAssignment, MoveProgress, TaskAssignment};
@@ -274,7 +274,7 @@ impl Reporter {
     }
 
     async fn follow_image(&self, mut updates: mpsc::Receiver<shoal_image::Progress>) {
-        let (mut layers, mut due) = (SortedMap::new(), interval(MOVE_PROGRESS_INTERVAL));
+        let (mut layers, mut due) = (BTreeMap::new(), interval(MOVE_PROGRESS_INTERVAL));
         loop {
             tokio::select! {
                 update = updates.recv() => match update {

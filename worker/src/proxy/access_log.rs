@@ -3,12 +3,12 @@
 //! The latest requests come from the proxy's memory, so they are there at once, and also while the disk is full. A proxy
 //! that is being replaced writes to the same files as its successor.
 
+use std::collections::BTreeMap;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use shoal_collections::SortedMap;
 use shoal_engine::{LogRecord, OutputStream, read_log_backwards};
 use shoal_proto::model::{LogConfig, LogDriver};
 use shoal_proxy::LogEntry;
@@ -46,7 +46,7 @@ impl AccessLogFiles {
         let mut configs = swarm_driver.into_iter().chain(&self.node_driver).flat_map(LogConfig::parse).flatten();
         let limits = configs.find_map(|config| Some((config.file_bytes?, config.files)));
         let (bytes, max_files) = limits.unwrap_or((ACCESS_LOG_FILE_BYTES, ACCESS_LOG_FILES));
-        LogSpec { path: self.directory.join(FILE), max_size: Some(bytes), max_files, attributes: SortedMap::new() }
+        LogSpec { path: self.directory.join(FILE), max_size: Some(bytes), max_files, attributes: BTreeMap::new() }
     }
 
     pub(super) fn create(&self) -> io::Result<()> {
@@ -62,7 +62,7 @@ impl AccessLogFiles {
     pub(super) async fn walk(&self, recent: Vec<LogEntry>, after: u64, visit: LogVisitor<'_>) -> io::Result<LogWalk> {
         let mut cursor = None;
         // The lowest sequence number of each proxy so far.
-        let mut oldest = SortedMap::new();
+        let mut oldest = BTreeMap::new();
         let mut wants_more = true;
         let mut step = |entry: LogEntry| {
             let sequence = entry.sequence;

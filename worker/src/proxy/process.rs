@@ -2,13 +2,13 @@
 //!
 //! The keeper holds the sockets for the next daemon, and the daemon holds them for the next proxy.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::net::{Shutdown, shutdown, sockopt};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::describe_holder;
 use shoal_proto::model::{PortProtocol, ProxySettings};
 use shoal_proxy::control::Channel;
@@ -27,10 +27,10 @@ pub const PROXY_DIRECTORY: &str = "proxy";
 pub(crate) struct Processes {
     helper: Helper,
     pub(super) log: AccessLogFiles,
-    listeners: SortedMap<u16, OwnedFd>,
+    listeners: BTreeMap<u16, OwnedFd>,
     current: Option<Current>,
     /// The containers that must not be used again, and those of them that were told to stop.
-    retired: SortedMap<ContainerId, bool>,
+    retired: BTreeMap<ContainerId, bool>,
     has_others: bool,
 }
 
@@ -47,9 +47,9 @@ impl Processes {
             log,
             helper: Helper::new(keeper, exec_root, PROXY_DIRECTORY, PROGRAM),
             has_others: exec_root.join(PROXY_DIRECTORY).exists(),
-            listeners: SortedMap::new(),
+            listeners: BTreeMap::new(),
             current: None,
-            retired: SortedMap::new(),
+            retired: BTreeMap::new(),
         }
     }
 
@@ -122,7 +122,7 @@ impl Processes {
         }
         let ports = self.current.as_ref().map(|current| current.ports).unwrap_or_default();
         // Closing would not do, because the keeper has a copy.
-        for (_, listener) in self.listeners.extract(|port, _| !ports.contains(port)) {
+        for (_, listener) in self.listeners.extract_if(.., |port, _| !ports.contains(port)) {
             shutdown(listener, Shutdown::Both)?;
         }
         self.has_others = !others.is_empty();
@@ -130,7 +130,7 @@ impl Processes {
     }
 
     /// Returns the proxies that run, and takes over their sockets.
-    async fn running(&mut self) -> io::Result<SortedSet<ContainerId>> {
+    async fn running(&mut self) -> io::Result<BTreeSet<ContainerId>> {
         let running = self.helper.running().await?;
         for id in &running {
             // It may have just exited.

@@ -1,9 +1,9 @@
 //! Actor that maintains the session: tries each manager in turn and reconnects with backoff.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::SortedSet;
 use shoal_network::TunnelKeys;
 use shoal_proto::model::{AssignmentDiff, HealthReport, LoadReport, LogRequest, NodeDescription, TaskId, VolumeReport};
 use shoal_worker_core::Input;
@@ -45,7 +45,7 @@ pub(crate) struct SessionParts {
     pub(crate) health: watch::Receiver<Option<HealthReport>>,
     pub(crate) load: broadcast::Sender<LoadReport>,
     /// The tasks that have left the proxy's routes and still have open requests.
-    pub(crate) open_requests: watch::Receiver<SortedSet<TaskId>>,
+    pub(crate) open_requests: watch::Receiver<BTreeSet<TaskId>>,
     /// The address at which this node receives overlay traffic.
     pub(crate) data_path_address: IpAddr,
     pub(crate) connect: Arc<dyn Connect>,

@@ -8,10 +8,10 @@
 
 mod batcher;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
-use shoal_collections::SortedSet;
 use shoal_engine::{ContainerError, LogQuery, LogRecord};
 use shoal_proto::grpc::LogBatch;
 use shoal_proto::grpc::logs_client::LogsClient;
@@ -72,7 +72,7 @@ impl LogPublisher {
     /// Serves requests until the session closes the request channel.
     pub(crate) async fn run(mut self) {
         let mut publications = JoinSet::new();
-        let mut running = SortedSet::new();
+        let mut running = BTreeSet::new();
         loop {
             tokio::select! {
                 request = self.requests.recv() => {
@@ -93,7 +93,7 @@ impl LogPublisher {
     fn accept(
         &self,
         request: LogRequest,
-        running: &mut SortedSet<LogRequestId>,
+        running: &mut BTreeSet<LogRequestId>,
         publications: &mut JoinSet<LogRequestId>,
     ) {
         if publications.len() >= PUBLICATIONS_MAX {

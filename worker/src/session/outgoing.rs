@@ -3,9 +3,9 @@
 //! The driver writes and the session reads, and neither blocks the other. A status that is replaced before it is sent
 //! is never sent.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, DataJobReports, ImageReport, MoveReports, PathFaults, Revision, TaskId, TaskReport,
     TaskStatus, Verification,
@@ -22,13 +22,13 @@ pub(crate) struct Outgoing {
 /// A batch of pending reports.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct PendingReports {
-    reports: SortedMap<TaskId, TaskStatus>,
+    reports: BTreeMap<TaskId, TaskStatus>,
     /// Sequence number of the newest report in the batch.
     pub(crate) sequence: Option<u64>,
     pub(crate) applied: Option<Revision>,
     pub(crate) path_faults: Option<PathFaults>,
     pub(crate) verified: Option<Verification>,
-    pub(crate) attachments: Option<SortedMap<AttachmentId, AttachmentSpec>>,
+    pub(crate) attachments: Option<BTreeMap<AttachmentId, AttachmentSpec>>,
     pub(crate) images: Option<ImageReport>,
     pub(crate) moves: Option<MoveReports>,
     pub(crate) data_jobs: Option<DataJobReports>,
@@ -62,7 +62,7 @@ impl Outgoing {
     }
 
     /// Reports the overlay attachments that standalone containers request.
-    pub(crate) fn attachments(&self, specs: SortedMap<AttachmentId, AttachmentSpec>) {
+    pub(crate) fn attachments(&self, specs: BTreeMap<AttachmentId, AttachmentSpec>) {
         self.put(|pending| pending.attachments = Some(specs));
     }
 

@@ -1,9 +1,8 @@
 //! One session stream, from `Register` until it ends.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use shoal_collections::SortedSet;
 use shoal_network::{host_routes, host_routes_changed_from};
 use shoal_proto::codec;
 use shoal_proto::format::FormatVersion;
@@ -103,7 +102,7 @@ pub(super) struct Stream {
     last_report: Option<u64>,
     /// The last revision that was reported as applied.
     applied: u64,
-    open_requests: watch::Receiver<SortedSet<TaskId>>,
+    open_requests: watch::Receiver<BTreeSet<TaskId>>,
     announcer: SessionAnnouncer,
     announced: Announcement,
     /// Signals when the host is renamed after registration.

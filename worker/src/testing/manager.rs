@@ -1,10 +1,10 @@
 //! A mock manager that hands each session to the test and sends the frames that the test asks for.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use shoal_collections::SortedMap;
 use shoal_proto::codec;
 use shoal_proto::grpc::dispatcher_server::{Dispatcher, DispatcherServer};
 use shoal_proto::grpc::manager_frame::Kind as ToWorker;
@@ -56,7 +56,7 @@ pub(crate) struct LeaderSession {
     revision: Revision,
     unresponsive: Arc<AtomicBool>,
     applied: u64,
-    statuses: SortedMap<TaskId, TaskStatus>,
+    statuses: BTreeMap<TaskId, TaskStatus>,
     /// The departure in the last heartbeat.
     departure: Arc<Mutex<Departure>>,
     /// The host name that the worker registered.

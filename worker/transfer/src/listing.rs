@@ -1,5 +1,6 @@
 //! Lists a tree: every entry with its type and attributes, but without file data.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -9,7 +10,6 @@ use std::path::Path;
 
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
-use shoal_collections::SortedMap;
 use shoal_fs::descriptor_path;
 
 use crate::error::AtPath;
@@ -183,7 +183,7 @@ pub(crate) fn extended_names(names: io::Result<xattr::XAttrs>) -> io::Result<Vec
 
 /// Turns every name of a file but the first into a link to the first.
 fn mark_hard_links(listing: &mut [Entry]) {
-    let mut first_names = SortedMap::new();
+    let mut first_names = BTreeMap::new();
     for entry in listing.iter_mut().filter(|entry| entry.has_other_names) {
         let first = *first_names.entry(entry.inode).or_insert(&entry.path);
         if *first != entry.path {

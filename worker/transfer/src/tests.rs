@@ -2,6 +2,7 @@
 
 mod snapshots;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{Cursor, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
@@ -11,7 +12,6 @@ use std::path::{Path, PathBuf};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{CWD, FallocateFlags, FileType, Mode, fallocate, mknodat};
-use shoal_collections::SortedMap;
 use tempfile::TempDir;
 
 use crate::wire::{Attributes, Kind, Message, hash};
@@ -53,15 +53,15 @@ impl Trees {
 }
 
 /// Returns the attributes and a hash of the content of each entry.
-fn describe(root: &Path) -> SortedMap<PathBuf, String> {
-    let (mut entries, mut pending) = (SortedMap::new(), vec![root.to_owned()]);
+fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
+    let (mut entries, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
     while let Some(path) = pending.pop() {
         let status = path.symlink_metadata().unwrap();
         if status.is_dir() {
             pending.extend(fs::read_dir(&path).unwrap().map(|child| child.unwrap().path()));
         }
         let content = status.is_file().then(|| hash(&fs::read(&path).unwrap()));
-        let extended: SortedMap<_, _> =
+        let extended: BTreeMap<_, _> =
             xattr::list(&path).unwrap().map(|name| (name.clone(), xattr::get(&path, name).unwrap())).collect();
         let numbers = (status.mode(), status.uid(), status.gid(), status.nlink(), status.rdev());
         let text = format!("{:?}", (numbers, status.modified().unwrap(), content, path.read_link().ok(), extended));

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use shoal_collections::IndirectSort;
 
 /// Arguments for mount(2).
 pub(super) struct FileSystem {
@@ -76,7 +75,7 @@ fn resolve_host(host: &str) -> io::Result<IpAddr> {
         return Ok(address);
     }
     let mut addresses: Vec<IpAddr> = (host, 0).to_socket_addrs()?.map(|address| address.ip()).collect();
-    addresses.indirect_sort_by_key(IpAddr::is_ipv6);
+    addresses.sort_by_key(IpAddr::is_ipv6);
     addresses.first().copied().ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the server has no address"))
 }
 

@@ -13,9 +13,9 @@ mod staging;
 mod state;
 mod tree;
 
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{RecordedVolume, STACK_LABEL, Timestamp};
 
 use super::{Volume, VolumeError, Volumes};
@@ -89,7 +89,7 @@ impl VolumeFiles {
     ///
     /// # Errors
     /// Fails if a path is invalid, or if there are too many files or they take too long to read.
-    pub fn describe(&self, paths: &[String], depth: Depth) -> Result<SortedMap<String, FileState>, FilesError> {
+    pub fn describe(&self, paths: &[String], depth: Depth) -> Result<BTreeMap<String, FileState>, FilesError> {
         paths.iter().try_for_each(|path| state::check_path(path))?;
         self.tree.describe_all(paths, depth)
     }

@@ -6,6 +6,7 @@
 //! no longer needed. After a daemon restart, mounts are read from the kernel and their users are derived from the
 //! containers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,7 +14,6 @@ use std::thread;
 use std::time::Duration;
 
 use nix::mount::MsFlags;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::descriptor_path;
 use shoal_fs::mount_table::{self, MountEntry};
 use tokio::sync::{OwnedMutexGuard, oneshot};
@@ -26,11 +26,11 @@ use crate::limits::VOLUME_MOUNT_TIMEOUT;
 
 /// The containers that use each mounted volume.
 #[derive(Debug, Default)]
-pub(super) struct MountUsers(Mutex<SortedMap<String, VolumeUsers>>);
+pub(super) struct MountUsers(Mutex<BTreeMap<String, VolumeUsers>>);
 
 #[derive(Debug, Default)]
 struct VolumeUsers {
-    containers: SortedSet<String>,
+    containers: BTreeSet<String>,
     /// Held while the volume is being mounted, populated or unmounted.
     lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -90,7 +90,7 @@ impl Volumes {
     /// Recovers the mounts of a previous daemon. `used` lists the (volume, container) pairs of surviving containers.
     pub fn adopt(&self, used: impl Iterator<Item = (String, String)>) -> Result<(), VolumeError> {
         let mounted = self.mounted_by_daemon()?;
-        let used: SortedSet<_> = used.collect();
+        let used: BTreeSet<_> = used.collect();
         self.keep_plugin_mounts(|mount| used.contains(mount));
         self.release_unused_plugin_mounts();
         for (volume, container) in used.into_iter().filter(|(volume, _)| mounted.contains(volume)) {
@@ -111,7 +111,7 @@ impl Volumes {
     }
 
     /// Returns the mounted volumes, excluding filesystems that the user mounted on a volume without options.
-    fn mounted_by_daemon(&self) -> Result<SortedSet<String>, VolumeError> {
+    fn mounted_by_daemon(&self) -> Result<BTreeSet<String>, VolumeError> {
         let mut mounted = self.mounted()?;
         mounted.retain(|volume| self.inspect(volume).is_ok_and(|volume| !volume.options.is_empty()));
         Ok(mounted)
@@ -179,7 +179,7 @@ impl Volumes {
     }
 
     /// Returns the volumes whose data directory is a mount point.
-    fn mounted(&self) -> Result<SortedSet<String>, VolumeError> {
+    fn mounted(&self) -> Result<BTreeSet<String>, VolumeError> {
         let root = self.root();
         let read_mounts = || Ok(volumes_in(&mount_table::read()?, &root.canonicalize()?));
         read_mounts().map_err(|error| VolumeError::file("list mounts under", root, error))
@@ -190,7 +190,7 @@ impl Volumes {
         VolumeError::Mount { name: volume.to_owned(), options, source }
     }
 
-    fn mount_users(&self) -> MutexGuard<'_, SortedMap<String, VolumeUsers>> {
+    fn mount_users(&self) -> MutexGuard<'_, BTreeMap<String, VolumeUsers>> {
         self.shared.mount_users.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -212,7 +212,7 @@ pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -
 }
 
 /// Returns the volumes under `root` that appear in the mount table.
-fn volumes_in(mounts: &[MountEntry], root: &Path) -> SortedSet<String> {
+fn volumes_in(mounts: &[MountEntry], root: &Path) -> BTreeSet<String> {
     let volume = |mount: &MountEntry| {
         let (name, rest) = mount.point.strip_prefix(root).ok()?.to_str()?.split_once('/')?;
         (rest == DATA).then(|| name.to_owned())
@@ -375,9 +375,6 @@ mod tests {
         let list = "36 35 98:0 / /a\\040b/volumes/db/_data rw,noatime shared:1 - ext3 /dev/root rw\n\
                     37 35 98:0 / /a\\040b/volumes/db/_data/deep/_data rw - ext3 /dev/root rw\n\
                     38 35 98:0 / /a\\040b/volumes rw - ext3 /dev/root rw\n";
-        assert_eq!(
-            volumes_in(&mount_table::parse(list), Path::new("/a b/volumes")),
-            SortedSet::from(["db".to_owned()])
-        );
+        assert_eq!(volumes_in(&mount_table::parse(list), Path::new("/a b/volumes")), BTreeSet::from(["db".to_owned()]));
     }
 }

@@ -3,13 +3,13 @@
 //! `volumes/.move-<id>/<name>/` is a complete volume directory, so one rename publishes it. Locks are in memory. The
 //! engine stores them with the move, and restores them before it serves any request.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_fs::{remove_tree, sync_directory};
 use shoal_proto::model::{Labels, MoveId, Timestamp};
 
@@ -53,7 +53,7 @@ pub enum VolumeLock {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct VolumeLocks(Mutex<SortedMap<String, (MoveId, VolumeLock)>>);
+pub(super) struct VolumeLocks(Mutex<BTreeMap<String, (MoveId, VolumeLock)>>);
 
 impl VolumeLocks {
     /// Fails if the volume must not be created or mounted.
@@ -68,7 +68,7 @@ impl VolumeLocks {
         self.all().get(name).is_none_or(|(_, lock)| *lock == VolumeLock::Moved)
     }
 
-    fn all(&self) -> MutexGuard<'_, SortedMap<String, (MoveId, VolumeLock)>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, (MoveId, VolumeLock)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,6 +4,7 @@
 //! after a crash, a reboot or a timeout. Unmounting happens in the background: no container waits for it. A mount that
 //! has stopped responding blocks every access to it, so the daemon touches it only on threads of its own.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io, thread};
@@ -12,7 +13,6 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_plugin::{Plugin, PluginError};
 use shoal_spawn::{boxed, spawn_blocking};
@@ -33,12 +33,12 @@ type MountKey = (String, String);
 
 /// The mounts that have users.
 #[derive(Debug, Default)]
-pub(super) struct PluginMounts(Mutex<SortedMap<MountKey, Usage>>);
+pub(super) struct PluginMounts(Mutex<BTreeMap<MountKey, Usage>>);
 
 #[derive(Debug, Default)]
 struct Usage {
     /// The container, and the daemon's own uses of its files, which are named `CONTAINER/ANYTHING`.
-    users: SortedSet<String>,
+    users: BTreeSet<String>,
     is_mounted: bool,
 }
 
@@ -217,7 +217,7 @@ impl Volumes {
         records.all().into_iter().flatten().flat_map(links).collect()
     }
 
-    fn plugin_mounts(&self) -> MutexGuard<'_, SortedMap<MountKey, Usage>> {
+    fn plugin_mounts(&self) -> MutexGuard<'_, BTreeMap<MountKey, Usage>> {
         self.shared.plugin_mounts.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

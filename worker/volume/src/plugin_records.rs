@@ -4,6 +4,7 @@
 //! any name. It holds `volume.json`, and `mounts/CONTAINER` for each container for which the plugin may have mounted the
 //! volume. That is a symbolic link to the plugin's mount point, and dangles until the plugin has named one.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,6 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use shoal_collections::SortedMap;
 use shoal_fs::state_file::{self, Durability};
 use shoal_fs::{remove_tree, sync_directory};
 use shoal_plugin::{Plugins, Reference};
@@ -48,8 +48,8 @@ pub(super) struct PluginRecords {
     root: PathBuf,
     plugins: Plugins,
     /// A plugin is in use while it has a recorded volume.
-    references: Mutex<SortedMap<String, Reference>>,
-    locks: Mutex<SortedMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>,
+    references: Mutex<BTreeMap<String, Reference>>,
+    locks: Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl PluginRecords {

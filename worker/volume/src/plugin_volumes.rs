@@ -5,6 +5,7 @@
 //!
 //! Invariant: a timeout or a failure never counts as "no such volume".
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{PoisonError, mpsc};
@@ -14,7 +15,6 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::chain;
 use shoal_plugin::{Capability, Plugin, PluginError, short_name};
 use shoal_proto::model::Labels;
@@ -36,7 +36,7 @@ pub struct PluginVolumeView {
     pub mountpoint: Option<PathBuf>,
     /// RFC 3339, if the plugin knows it.
     pub created_at: Option<String>,
-    pub status: SortedMap<String, Value>,
+    pub status: BTreeMap<String, Value>,
     /// The volume is the same on every host that runs the plugin.
     pub is_global: bool,
 }
@@ -48,7 +48,7 @@ struct Reported {
     name: String,
     mountpoint: Option<String>,
     created_at: Option<String>,
-    status: Option<SortedMap<String, Value>>,
+    status: Option<BTreeMap<String, Value>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -186,8 +186,8 @@ impl Volumes {
 
     /// Lists the volumes of all plugins. A plugin that fails contributes its recorded volumes and a warning. The record
     /// of a volume that its plugin no longer has is deleted, unless the volume is `used`.
-    pub async fn list_in_plugins(&self, used: &SortedSet<String>) -> (Vec<PluginVolumeView>, Vec<String>) {
-        let mut drivers: SortedMap<String, Vec<PluginVolume>> = SortedMap::new();
+    pub async fn list_in_plugins(&self, used: &BTreeSet<String>) -> (Vec<PluginVolumeView>, Vec<String>) {
+        let mut drivers: BTreeMap<String, Vec<PluginVolume>> = BTreeMap::new();
         for driver in self.shared.plugins.candidates(Capability::Volume) {
             drivers.entry(short_name(&driver).to_owned()).or_default();
         }
@@ -213,11 +213,11 @@ impl Volumes {
         &self,
         driver: &str,
         recorded: &[PluginVolume],
-        used: &SortedSet<String>,
+        used: &BTreeSet<String>,
     ) -> Result<Vec<PluginVolumeView>, VolumeError> {
         let plugin = self.lookup(driver).await?;
         let listed = list(&plugin).await?;
-        let mut missing: SortedMap<&str, &PluginVolume> = recorded.iter().map(|it| (it.name.as_str(), it)).collect();
+        let mut missing: BTreeMap<&str, &PluginVolume> = recorded.iter().map(|it| (it.name.as_str(), it)).collect();
         let mut views = Vec::new();
         let is_global = self.is_global(&plugin).await;
         for found in listed.into_iter().filter(|found| is_valid_name(&found.name)) {

@@ -9,7 +9,6 @@ use std::{fmt, io};
 
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
-use shoal_collections::IndirectSort;
 use shoal_fs::disk::directory_size;
 use shoal_fs::state_file::{self, Durability};
 use shoal_fs::{descriptor_path, remove_tree, sync_directory};
@@ -46,7 +45,7 @@ pub(super) struct Shared {
     pub(super) plugins: Plugins,
     pub(super) records: PluginRecords,
     /// Whether each plugin that was asked has global scope.
-    pub(super) global_plugins: Mutex<shoal_collections::SortedMap<String, bool>>,
+    pub(super) global_plugins: Mutex<std::collections::BTreeMap<String, bool>>,
     pub(super) plugin_mounts: PluginMounts,
     /// Runs the calls to plugins that nobody waits for. `None` if the store was opened outside of a runtime.
     pub(super) runtime: Option<Handle>,
@@ -177,7 +176,7 @@ impl Volumes {
     /// Fails if the directory cannot be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
         let mut volumes: Vec<Volume> = self.names()?.iter().filter_map(|name| self.inspect(name).ok()).collect();
-        volumes.indirect_sort_by(|one, other| one.name.cmp(&other.name));
+        volumes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(volumes)
     }
 

@@ -48,7 +48,7 @@ fn removed(down: &Down) -> String {
     let mut job = service("db-run", &[]);
     job.spec.labels.insert(ONE_OFF_OF.to_owned(), "shop_db".to_owned());
     let deployed = [service("web", &[]), service("db", &[]), job, service("tool", &[]), service("old", &[])];
-    let needs = SortedMap::from([("shop_web".to_owned(), vec!["shop_db".to_owned()])]);
+    let needs = BTreeMap::from([("shop_web".to_owned(), vec!["shop_db".to_owned()])]);
     let services = down.services(&deployed, &needs);
     services.iter().map(|it| it.spec.name.trim_start_matches("shop_")).collect::<Vec<_>>().join(" ")
 }
@@ -135,7 +135,7 @@ fn the_record_of_a_lost_project_path_outlives_volumes() {
     assert_eq!(stack.fate(&lost("shop_data"), &[], &[]), Fate::Forget);
     assert_eq!(stack.fate(&lost("shop_db-0123456789"), &[], &[]), Fate::Keep(KeepReason::ProjectPath));
     let mut user = service("db", &["shop_copy-1"]);
-    let labels = SortedMap::from([(FILL_FROM.to_owned(), "image".to_owned())]);
+    let labels = BTreeMap::from([(FILL_FROM.to_owned(), "image".to_owned())]);
     let container = user.spec.task_template.container_spec.as_mut().unwrap();
     container.mounts[0].volume_options = Some(VolumeOptions { labels, ..VolumeOptions::default() });
     assert_eq!(stack.fate(&lost("shop_copy-1"), &[user], &[]), Fate::Keep(KeepReason::ProjectPath));

@@ -4,10 +4,10 @@
 //! new edits, and sending them would mix two states of a service's data. Such a change is a conflict until the checkout has
 //! been reconciled with the path: by a `fetch`, a `replace`, or a command that finds no conflict.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use shoal_api::types::{FileKind, Timestamp};
-use shoal_collections::SortedSet;
 
 use super::{Change, Comparison, LocalFile, RemoteFiles};
 use crate::limits::RECONCILED_MAX;
@@ -15,12 +15,12 @@ use crate::sent_record::{Reconciled, SentRecord};
 
 impl<'a> Comparison<'a> {
     /// Returns the paths whose change in this checkout a restore or a failover may have undone.
-    pub(super) fn changes_before_recovery(&self, remote: &RemoteFiles) -> SortedSet<&'a String> {
-        let Some(recovered_at) = self.update.recovered_at else { return SortedSet::new() };
+    pub(super) fn changes_before_recovery(&self, remote: &RemoteFiles) -> BTreeSet<&'a String> {
+        let Some(recovered_at) = self.update.recovered_at else { return BTreeSet::new() };
         let checkout = &self.update.checkout;
         let fetched_files = self.local.iter().filter(|(path, file)| self.is_created_by_service(path, file, remote));
-        let fetched_mounts: SortedSet<&str> = fetched_files.filter_map(|(path, _)| self.written_mount(path)).collect();
-        let mut undone = SortedSet::new();
+        let fetched_mounts: BTreeSet<&str> = fetched_files.filter_map(|(path, _)| self.written_mount(path)).collect();
+        let mut undone = BTreeSet::new();
         for path in self.known_paths() {
             let is_older = match self.change(path) {
                 Change::Edited(file) => file.state.modified <= recovered_at.0.unix_timestamp(),

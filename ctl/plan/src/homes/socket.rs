@@ -1,7 +1,8 @@
 //! Keeps a project on one node if a service reads Docker's socket, which lists only its own node's containers.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::ServiceSpec;
-use shoal_collections::SortedSet;
 use shoal_syntax::label::{HOME, HOME_GROUP};
 
 use crate::facts::Input;
@@ -25,7 +26,7 @@ impl SocketGroup {
         // A reader that says where it runs was written for a swarm, and asks for services instead of containers.
         let Some(reader) = specs().find(|spec| reads_socket(spec) && can_follow(spec)) else { return Self::default() };
         let mut members: Names = specs().filter(|spec| can_follow(spec)).map(|spec| spec.name.clone()).collect();
-        let homes: SortedSet<&str> = members.iter().filter_map(|name| swarm.home_of(name)).collect();
+        let homes: BTreeSet<&str> = members.iter().filter_map(|name| swarm.home_of(name)).collect();
         let is_possible = input.intent.meaning == Meaning::Compose && swarm.is_current() && homes.len() <= 1;
         if !is_possible {
             members.clear();

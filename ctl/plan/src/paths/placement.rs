@@ -1,7 +1,8 @@
 //! Tells whether the services that mount a path can run on one node. The managers make the final choice.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::ServiceSpec;
-use shoal_collections::SortedSet;
 
 use crate::copies::CopyVolume;
 use crate::facts::SwarmFacts;
@@ -45,11 +46,11 @@ impl<'a> Placement<'a> {
         self.can_share_copy() && nodes.len() <= 1 && (is_node_acceptable || self.swarm.nodes.len() == 1)
     }
 
-    fn homes(&self) -> SortedSet<&'a str> {
+    fn homes(&self) -> BTreeSet<&'a str> {
         self.specs.iter().filter_map(|spec| self.swarm.home_of(&spec.name)).collect()
     }
 
-    fn constraints(&self) -> SortedSet<Vec<&'a String>> {
+    fn constraints(&self) -> BTreeSet<Vec<&'a String>> {
         self.specs.iter().map(|spec| node_constraints(spec)).collect()
     }
 }

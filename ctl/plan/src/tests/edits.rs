@@ -1,14 +1,15 @@
 //! What an edit does to the swarm's copy.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_api::types::{FileEdit, FileKind, FileState, Timestamp};
-use shoal_collections::{SortedMap, SortedSet};
 
 use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles, infer_record};
 use crate::limits::FETCHING_CHECKOUTS_MAX;
 use crate::*;
 
 /// Contents by name, in the mounted directory `./data`.
-type Files = SortedMap<String, String>;
+type Files = BTreeMap<String, String>;
 
 /// Reads a list such as `a=1 b=2`.
 fn files(text: &str) -> Files {
@@ -40,8 +41,8 @@ impl Copy {
         let directory = Directory { stack: "shop".into(), path: "/p/shop".into() };
         let update = CopyUpdate {
             volume: CopyVolume::new(&directory, &directory.path),
-            paths: SortedMap::from([("/p/shop/data".into(), MountedPath::default())]),
-            unreleased: SortedSet::new(),
+            paths: BTreeMap::from([("/p/shop/data".into(), MountedPath::default())]),
+            unreleased: BTreeSet::new(),
             left_out: Vec::new(),
             needs_fill: false,
             checkout: "first".to_owned(),
@@ -185,9 +186,9 @@ fn changes_from_before_a_restore_are_conflicts_until_a_fetch_sets_them_aside() {
 #[test]
 fn after_a_restore_each_checkout_is_reconciled_with_each_path() {
     let mut copy = restored("conf=1 photo=1");
-    copy.update.paths = SortedMap::from([("/p/shop/data/conf".into(), MountedPath::default())]);
+    copy.update.paths = BTreeMap::from([("/p/shop/data/conf".into(), MountedPath::default())]);
     copy.up(&files("conf=1")).unwrap();
-    copy.update.paths = SortedMap::from([("/p/shop/data".into(), MountedPath::default())]);
+    copy.update.paths = BTreeMap::from([("/p/shop/data".into(), MountedPath::default())]);
     copy.up(&files("conf=1")).unwrap_err();
 
     copy.use_checkout("copied");
@@ -229,7 +230,7 @@ fn a_file_that_another_checkout_has_replaced_is_named_if_it_differs() {
         let outcome = copy.compare(&local(&files(checkout))).send(&states(&copy.files)).unwrap();
         assert_eq!((outcome.edits.len(), outcome.overridden.len()), (0, count));
     }
-    copy.update.paths = SortedMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
+    copy.update.paths = BTreeMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
     copy.replace(&files("a=3"));
     for (checkout, text, count) in [("first", "a=2", 1), ("fresh", "a=2", 1), ("second", "a=3", 0)] {
         copy.use_checkout(checkout);

@@ -1,10 +1,10 @@
 //! The project `shop`, a swarm of the nodes `a` and `b`, and the client's disk.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{from_value, json};
 use shoal_api::types::{Home, MountType, ReleaseRequest, ReleaseService, Service, ServiceSpec, VolumeRecord};
-use shoal_collections::SortedMap;
 use shoal_compose::{Base, Dialect, Stack, StackContext};
 use shoal_syntax::label::HOME_PATHS_ON;
 
@@ -17,7 +17,7 @@ const DECLARATIONS: &str = "volumes: {named: , scratch: }\nsecrets: {token: {fil
 /// A directory called `big` cannot be sent, unless it is left out.
 #[derive(Default)]
 pub(super) struct FakeDisk {
-    pub(super) entries: SortedMap<PathBuf, Found>,
+    pub(super) entries: BTreeMap<PathBuf, Found>,
     pub(super) symlinks: Vec<(PathBuf, PathBuf)>,
     /// Stands for the contents of all files.
     pub(super) version: u32,

@@ -1,9 +1,9 @@
 //! Performs the steps of one group until it serves in one system. A step that fails turns the group around, once.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join;
-use shoal_collections::SortedMap;
 use shoal_fs::chain;
 use tokio::time::sleep;
 
@@ -32,7 +32,7 @@ pub(super) struct Driver<'a> {
     /// The step that was announced last, and when.
     current: Option<(Step, Instant)>,
     /// When each of Shoal's tasks and containers was first seen ready.
-    ready_since: SortedMap<String, Instant>,
+    ready_since: BTreeMap<String, Instant>,
 }
 
 /// Both systems' members at one moment, and what keeps each side from being ready.
@@ -52,7 +52,7 @@ impl<'a> Driver<'a> {
             copier: Copier::default(),
             last: None,
             current: None,
-            ready_since: SortedMap::new(),
+            ready_since: BTreeMap::new(),
         }
     }
 

@@ -3,9 +3,10 @@
 //! Each change of a service or a node in Docker also stores there how to undo it. Specs are edited as JSON, so that the
 //! fields of any version of Docker survive.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use shoal_api::types::{ContainerInspect, Node, NodeAvailability, PublishMode, Service, Task, TaskState};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::{SLOTS_ON, STOPPED};
 
 use super::Originals;
@@ -85,7 +86,7 @@ fn original(stopped: &Service) -> Service {
 fn last_tasks(tasks: &[Task]) -> Vec<(u64, &Task)> {
     let container = |task: &Task| task.status.container_status.as_ref().is_some_and(|it| !it.container_id.is_empty());
     let rank = |task: &Task| (container(task), task.status.state == TaskState::Running, task.created_at);
-    let mut last: SortedMap<(u64, &str), &Task> = SortedMap::new();
+    let mut last: BTreeMap<(u64, &str), &Task> = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.desired_state != TaskState::Remove) {
         let key = (task.slot, if task.slot == 0 { task.node_id.as_str() } else { "" });
         if last.get(&key).is_none_or(|other| rank(other) < rank(task)) {

@@ -3,12 +3,12 @@
 //! A volume is overwritten only if it or its source was created for this group, and Docker's only if nothing has
 //! written to it since the move.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use futures_util::future::try_join_all;
 use serde_json::json;
 use shoal_api::types::{Volume, VolumeCreateRequest};
-use shoal_collections::SortedMap;
 use shoal_syntax::label::MIGRATED_WITH;
 use tokio::io::AsyncWriteExt;
 
@@ -26,7 +26,7 @@ use crate::transport::ssh::quote;
 /// The copies in one direction. They keep running between the passes, so that the last one reads only what has changed.
 #[derive(Default)]
 pub(super) struct Copier {
-    hosts: SortedMap<String, HostCopier>,
+    hosts: BTreeMap<String, HostCopier>,
 }
 
 #[derive(Default)]
@@ -35,11 +35,11 @@ struct HostCopier {
     /// The host's Unix time after the last pass.
     copied_at: Option<f64>,
     /// By the volume's name: its two directories, or `None` if it needs no copy.
-    trees: SortedMap<String, Option<(String, String)>>,
+    trees: BTreeMap<String, Option<(String, String)>>,
 }
 
 impl Copier {
-    pub(super) fn copied_at(&self) -> SortedMap<String, f64> {
+    pub(super) fn copied_at(&self) -> BTreeMap<String, f64> {
         self.hosts.iter().filter_map(|(host, copier)| Some((host.clone(), copier.copied_at?))).collect()
     }
 

@@ -1,7 +1,6 @@
 //! Go's rules for printing template values and for truthiness.
 
 use serde_json::{Map, Value};
-use shoal_collections::IndirectSort;
 
 /// Formats a value as `{{.}}` prints it: `map[a:1 b:2]`, `[x y]`, `<no value>`.
 pub(super) fn plain(value: &Value) -> String {
@@ -28,7 +27,7 @@ pub(super) fn json(value: &Value) -> String {
 /// Returns an object's entries in key order.
 pub(super) fn sorted(map: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
     let mut pairs: Vec<_> = map.iter().collect();
-    pairs.indirect_sort_by_key(|(key, _)| *key);
+    pairs.sort_by_key(|(key, _)| *key);
     pairs.into_iter()
 }
 

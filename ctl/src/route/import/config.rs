@@ -1,11 +1,12 @@
 //! Collects Traefik's configuration from labels, arguments, variables and its own files, as flat keys in lower case.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
-use shoal_collections::SortedMap;
 use shoal_compose::{map_to_list, texts};
 
 /// Keys such as `tls.certresolver`. A list of texts is joined with commas, as in labels.
-pub(super) type Settings = SortedMap<String, String>;
+pub(super) type Settings = BTreeMap<String, String>;
 
 pub(super) struct Service {
     /// Its key in the stack file.
@@ -32,7 +33,7 @@ pub(super) struct Config {
     /// Traefik's static configuration.
     pub(super) statics: Settings,
     /// By kind, such as `http.routers`, and name. The names from files end in `@file`.
-    pub(super) definitions: SortedMap<(String, String), Definition>,
+    pub(super) definitions: BTreeMap<(String, String), Definition>,
 }
 
 impl Service {
@@ -131,7 +132,7 @@ impl Config {
     }
 
     fn define(&mut self, settings: Settings, owner: Option<usize>) {
-        let mut found: SortedMap<(String, String), Settings> = SortedMap::new();
+        let mut found: BTreeMap<(String, String), Settings> = BTreeMap::new();
         for (key, value) in settings {
             if let [protocol, kind, name, ref rest @ ..] = key.split('.').collect::<Vec<_>>()[..] {
                 let id = (format!("{protocol}.{kind}"), qualified(name, owner));

@@ -1,6 +1,7 @@
 //! Converts each router alone: its entry point, its middlewares and its service.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_compose::texts;
 use shoal_syntax::label;
 
@@ -253,7 +254,7 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
 fn only_port(service: &serde_json::Value) -> Option<String> {
     let entries = ["expose", "ports"].into_iter().filter_map(|key| service[key].as_array()).flatten();
     let entries = entries.flat_map(|entry| texts(entry.get("target").unwrap_or(entry)));
-    let ports: SortedSet<String> =
+    let ports: BTreeSet<String> =
         entries.filter_map(|entry| Some(entry.rsplit(':').next()?.trim_end_matches("/tcp").to_owned())).collect();
     if ports.len() == 1 { ports.into_iter().next() } else { None }
 }

@@ -20,7 +20,7 @@ fn task(slot: u64, state: TaskState) -> Task {
 }
 
 fn poll_of(service: Service, tasks: Vec<Task>) -> ServicePoll {
-    ServicePoll { service, tasks, nodes: SortedSet::from(["node1".to_owned()]) }
+    ServicePoll { service, tasks, nodes: BTreeSet::from(["node1".to_owned()]) }
 }
 
 fn seconds(seconds: u64) -> Duration {

@@ -6,11 +6,11 @@
 
 mod logs;
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 
 use clap::Args;
 use shoal_api::types::{Service, Task, TaskState};
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_plan::Names;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -156,11 +156,11 @@ pub(super) struct Session<'a> {
     stop_seconds: Option<u32>,
     logs: Logs<'a>,
     /// The tasks that ran before the command. Only their new output is printed.
-    earlier: SortedSet<String>,
+    earlier: BTreeSet<String>,
     /// The tasks whose logs have been opened.
-    seen: SortedSet<String>,
+    seen: BTreeSet<String>,
     /// The tasks whose ends have been reported, or are none of this command's business.
-    settled: SortedSet<String>,
+    settled: BTreeSet<String>,
     /// The exit code of the container that has aborted the session.
     abort_code: Option<u8>,
     /// The first exit code of the service of `--exit-code-from`.
@@ -191,8 +191,8 @@ impl<'a> Session<'a> {
             stop_seconds,
             logs: Logs::new(client, format),
             earlier,
-            seen: SortedSet::new(),
-            settled: SortedSet::new(),
+            seen: BTreeSet::new(),
+            settled: BTreeSet::new(),
             abort_code: None,
             chosen_code: None,
         })
@@ -276,7 +276,7 @@ impl<'a> Session<'a> {
                 }
             }
         }
-        ended.indirect_sort_by(|(_, left), (_, right)| left.status.timestamp.cmp(&right.status.timestamp));
+        ended.sort_by(|(_, left), (_, right)| left.status.timestamp.cmp(&right.status.timestamp));
         for (service, task) in ended {
             self.settled.insert(task.id.clone());
             self.report_exit(service, snapshot, task).await?;

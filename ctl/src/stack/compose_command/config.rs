@@ -1,10 +1,10 @@
 //! `shoal compose config`: prints the files as `up` reads them.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::Value;
-use shoal_collections::SortedSet;
 use shoal_compose::{self as compose, Dialect};
 
 use crate::error::{EXIT_SUCCESS, Error};
@@ -87,7 +87,7 @@ pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Er
 fn profiles(project: &ProjectFlags) -> Result<String, Error> {
     project.find()?;
     let mut document = project.outline(&[], &["profiles"])?.map(|outline| outline.document).unwrap_or_default();
-    let names: SortedSet<String> =
+    let names: BTreeSet<String> =
         compose::services(&mut document).flat_map(|(_, service)| compose::texts(&service["profiles"])).collect();
     Ok(lines(names.into_iter()))
 }

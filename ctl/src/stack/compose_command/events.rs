@@ -1,10 +1,11 @@
 //! `shoal compose events`: the events of the project's tasks, which the managers have for all nodes, as those of
 //! containers.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::{EventMessage, Task};
-use shoal_collections::SortedMap;
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::Rfc3339;
@@ -89,7 +90,7 @@ async fn print_event(
     service: &str,
     as_json: bool,
 ) -> Result<(), Error> {
-    let mut attributes = SortedMap::from([("name", attribute(event, "name").to_owned())]);
+    let mut attributes = BTreeMap::from([("name", attribute(event, "name").to_owned())]);
     // A task that has no container, or is gone, is known by its own ID.
     let mut id = event.actor.id.clone();
     if let Ok(task) = client.get(format!("/tasks/{id}"), ACTION).fetch::<Task>().await {

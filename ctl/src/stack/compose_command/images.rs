@@ -1,7 +1,8 @@
 //! `shoal compose build`, `pull` and `push`. They work with the manager's images, and change no service.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
-use shoal_collections::SortedSet;
 use shoal_compose::Stack;
 use shoal_plan::Names;
 
@@ -122,8 +123,8 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
         select::add_dependencies(&stack, &mut names);
     }
     let buildable = stack.services.iter().filter(|service| service.build.is_some());
-    let built: SortedSet<String> = buildable.map(|service| with_tag(image(&service.spec))).collect();
-    let mut wanted = SortedSet::new();
+    let built: BTreeSet<String> = buildable.map(|service| with_tag(image(&service.spec))).collect();
+    let mut wanted = BTreeSet::new();
     for service in stack.services.iter().filter(|service| names.contains(&service.spec.name)) {
         wanted.insert(with_tag(image(&service.spec)));
         wanted.extend(service.pre_start.iter().filter(|step| !step.image.is_empty()).map(|step| with_tag(&step.image)));
@@ -167,7 +168,7 @@ pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client
 
 /// Pushes the images that the services build and name, and returns the failures.
 async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool) -> Vec<Error> {
-    let mut wanted = SortedSet::new();
+    let mut wanted = BTreeSet::new();
     for service in stack.services.iter().filter(|service| names.contains(&service.spec.name)) {
         let key = select::key(&stack.name, &service.spec.name);
         let name = image(&service.spec);

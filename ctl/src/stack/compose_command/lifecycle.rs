@@ -3,9 +3,10 @@
 //! `start` removes the label that `stop` has set. A container that has exited by itself starts again when its service's
 //! `ForceUpdate` rises.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
 use shoal_api::types::{Service, ServiceSpec, TaskState};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_plan::Names;
 use shoal_syntax::label::STOPPED;
 
@@ -140,7 +141,7 @@ async fn await_dependencies(
     dependents: &[Service],
     awaits: Awaits<'_>,
 ) -> Result<(), Error> {
-    let mut goals = SortedMap::new();
+    let mut goals = BTreeMap::new();
     for service in dependents {
         for (name, condition) in conditions(stack, service) {
             if awaits(&service.spec.name, &name) {
@@ -155,7 +156,7 @@ async fn await_dependencies(
 async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<Service>) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
     let mut started = Vec::new();
-    let mut earlier = SortedSet::new();
+    let mut earlier = BTreeSet::new();
     for service in stage {
         let containers = snapshot.containers(std::slice::from_ref(&service));
         let has_exited = !is_cron_job(&service) && containers.iter().any(has_exited_by_itself);

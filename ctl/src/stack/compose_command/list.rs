@@ -1,9 +1,10 @@
 //! `shoal compose ps`: the current task of each slot, with the fields and states of Compose's containers.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::TaskState;
-use shoal_collections::SortedSet;
 use time::OffsetDateTime;
 
 use super::deployed::Deployed;
@@ -75,7 +76,7 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
         containers.retain(|container| !matches!(container.state, State::Created | State::Exited));
     }
     if args.services {
-        let keys: SortedSet<&str> = containers.iter().map(|it| service_key(&deployed.stack, it.service)).collect();
+        let keys: BTreeSet<&str> = containers.iter().map(|it| service_key(&deployed.stack, it.service)).collect();
         keys.iter().try_for_each(|key| print_line(key))?;
         return Ok(EXIT_SUCCESS);
     }

@@ -1,9 +1,10 @@
 //! `shoal compose ls`: the stacks, with the states of their containers.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use serde_json::{Value, json};
 use shoal_api::types::Service;
-use shoal_collections::SortedMap;
 use shoal_compose::STACK_LABEL;
 
 use crate::error::{EXIT_SUCCESS, Error};
@@ -40,7 +41,7 @@ fn name_filter(text: &str) -> Result<String, &'static str> {
 
 pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Error> {
     let all: Vec<Service> = client.get("/services", "list the services").fetch().await?;
-    let mut stacks: SortedMap<String, Vec<Service>> = SortedMap::new();
+    let mut stacks: BTreeMap<String, Vec<Service>> = BTreeMap::new();
     for service in all {
         if let Some(stack) = service.spec.labels.get(STACK_LABEL) {
             stacks.entry(stack.clone()).or_default().push(service);
@@ -49,7 +50,7 @@ pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Erro
     stacks.retain(|name, _| args.filter.is_empty() || args.filter.iter().any(|it| format!("^{name}$").contains(it)));
     let mut projects = Vec::new();
     for (name, services) in stacks {
-        let mut counts: SortedMap<&str, usize> = SortedMap::new();
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for container in Snapshot::fetch(client, &name).await?.containers(&services) {
             if args.all || !matches!(container.state, State::Created | State::Exited) {
                 *counts.entry(container.state.name()).or_default() += 1;

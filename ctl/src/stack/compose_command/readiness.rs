@@ -1,7 +1,8 @@
 //! Waits until services have started, are healthy or have completed, and fails where Compose does.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_api::types::{Service, Task, TaskState};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_compose::Stack;
 use shoal_plan::Names;
 use shoal_syntax::label::POST_START;
@@ -58,7 +59,7 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
 /// Waits for the `depends_on` conditions of the selected services. The managers check a condition only when they start
 /// the dependent service, but Compose also checks it if that service is already running.
 pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
-    let mut goals = SortedMap::new();
+    let mut goals = BTreeMap::new();
     for written in stack.services.iter().filter(|service| selected.contains(&service.spec.name)) {
         let service = Service { spec: written.spec.clone(), ..Service::default() };
         for (name, condition) in order::conditions(&stack.name, &service) {
@@ -91,7 +92,7 @@ fn is_asleep(service: &Service) -> bool {
 pub(super) async fn until_reached(
     client: &Client,
     stack: &str,
-    mut goals: SortedMap<String, Goal>,
+    mut goals: BTreeMap<String, Goal>,
 ) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Project, Screen::on_stderr(false))?;
     while !goals.is_empty() {
@@ -151,15 +152,15 @@ pub(super) async fn until_started(
     client: &Client,
     stack: &str,
     services: &[Service],
-    earlier: &SortedSet<String>,
+    earlier: &BTreeSet<String>,
 ) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Project, Screen::on_stderr(false))?;
     loop {
         let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
         let mut are_started = true;
         for service in services.iter().filter(|service| !is_cron_job(service)) {
-            let mut started = SortedSet::new();
-            let mut open = SortedSet::new();
+            let mut started = BTreeSet::new();
+            let mut open = BTreeSet::new();
             for task in snapshot.tasks_of(service).filter(|task| !earlier.contains(&task.id)) {
                 let slot = slot_or_node(task, Some(&service.spec.mode));
                 let name = format!("{}.{}", service.spec.name, snapshot.index(service, task));

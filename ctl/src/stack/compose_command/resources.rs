@@ -1,9 +1,10 @@
 //! `shoal compose images` and `volumes`: what the project's containers are made of, and where they keep their data.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use serde_json::{Value, json};
 use shoal_api::types::{ImageInspect, SwarmVolumes};
-use shoal_collections::SortedSet;
 use shoal_compose::STACK_LABEL;
 use shoal_plan::down::mounts;
 use shoal_syntax::label::{ANONYMOUS, FILL_FROM};
@@ -62,7 +63,7 @@ pub(super) async fn images(args: ImagesArgs, project: &ProjectFlags, client: &Cl
         images.push(Image::fetch(client, container.name, &reference).await?);
     }
     if args.quiet {
-        let ids: SortedSet<&str> = images.iter().map(Image::hex_id).filter(|id| !id.is_empty()).collect();
+        let ids: BTreeSet<&str> = images.iter().map(Image::hex_id).filter(|id| !id.is_empty()).collect();
         ids.iter().try_for_each(|id| print_line(id))?;
     } else if args.format == "json" {
         print_line(&images.iter().map(Image::to_json).collect::<Value>().to_string())?;
@@ -131,7 +132,7 @@ pub(super) async fn volumes(args: VolumesArgs, project: &ProjectFlags, client: &
     let call = client.get("/shoal/volumes", "list the swarm's volumes");
     let list: SwarmVolumes = call.fetch().await.map_err(Error::or_unsupported)?;
     let style = Style::new(args.format.as_deref(), args.quiet);
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     let mut rows = Vec::new();
     for node in &list.nodes {
         if !node.error.is_empty() {

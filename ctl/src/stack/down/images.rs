@@ -1,7 +1,8 @@
 //! `shoal compose down --rmi`: removes images from the manager, which builds and pulls them. The other nodes remove
 //! the images that no task needs by themselves.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_compose::{IMAGE_LABEL, texts};
 use shoal_plan::Names;
 
@@ -21,10 +22,10 @@ pub(super) enum Images {
 
 impl Images {
     /// Returns the names of the images to remove, except those that a remaining service of the stack uses.
-    pub(super) fn of(self, outline: Option<&Outline>, named: &Names, removal: &Removal) -> SortedSet<String> {
+    pub(super) fn of(self, outline: Option<&Outline>, named: &Names, removal: &Removal) -> BTreeSet<String> {
         let stack = &removal.down.stack;
         let default_name = |service: &str| format!("{stack}-{}", select::key(stack, service)).to_lowercase();
-        let mut images = SortedSet::new();
+        let mut images = BTreeSet::new();
         let mut add = |service: &str, image: String| {
             if self == Self::All || image == default_name(service) {
                 images.insert(image);
@@ -46,7 +47,7 @@ impl Images {
     }
 }
 
-pub(super) async fn remove(client: &Client, images: &SortedSet<String>) -> Result<(), Error> {
+pub(super) async fn remove(client: &Client, images: &BTreeSet<String>) -> Result<(), Error> {
     let mut failures = Vec::new();
     for image in images {
         match client.delete(format!("/images/{image}"), "remove the image").done().await {

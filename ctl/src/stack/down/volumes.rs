@@ -1,7 +1,8 @@
 //! Deletes the volumes of removed services on all nodes, and says why others of the project stay.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{NodeVolume, NodeVolumes, Service, SwarmVolumes, VolumeRecord};
-use shoal_collections::SortedSet;
 use shoal_plan::down::{Deletes, Down, Fate, KeepReason};
 use shoal_plan::{NamedPaths, SwarmFacts};
 use tokio::time::{Instant, sleep};
@@ -19,7 +20,7 @@ struct Facts {
     list: SwarmVolumes,
     remaining: Vec<Service>,
     /// The copies of project paths that also have data of paths that the files do not mount.
-    shared_copies: SortedSet<String>,
+    shared_copies: BTreeSet<String>,
 }
 
 /// A command whose services are, or would be, `removed`.
@@ -47,7 +48,7 @@ impl Facts {
         }
         let mut remaining: Vec<Service> = client.get("/services", "list the services").fetch().await?;
         remaining.retain(|service| removed.iter().all(|other| other.id != service.id));
-        let mut shared_copies = SortedSet::new();
+        let mut shared_copies = BTreeSet::new();
         for node in &list.nodes {
             for volume in node.volumes.iter().filter(|volume| down.is_own_copy(volume)) {
                 let Some(paths) = paths else { continue };
@@ -103,7 +104,7 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
     let facts = follow.fetch(|| Facts::fetch(client, deletion)).await?;
     let deadline = Instant::now() + VOLUME_RELEASE_WAIT;
     let mut failures = Vec::new();
-    let mut deleted = SortedSet::new();
+    let mut deleted = BTreeSet::new();
     for node in &facts.list.nodes {
         for volume in &node.volumes {
             let copy = describe(node, volume);

@@ -1,6 +1,5 @@
 //! Builds a service's environment from its files, its own variables and the caller's.
 
-use shoal_collections::IndirectSort;
 use shoal_compose::{Dialect, Stack, StackService};
 
 use super::with_values;
@@ -29,7 +28,7 @@ pub(super) fn of_service(service: &StackService, stack: &Stack, reader: &mut Rea
     let mut all: Vec<String> = from_files.iter().map(|(name, value)| format!("{name}={value}")).collect();
     all.extend(own);
     let mut all = environment(&[] as &[&str], &all)?;
-    all.indirect_sort();
+    all.sort();
     escape_templates(&mut all, &service.spec.name, stack);
     Ok(all)
 }

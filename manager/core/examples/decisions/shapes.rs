@@ -1,8 +1,8 @@
 //! The swarm sizes that are benchmarked.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use shoal_collections::SortedMap;
 use shoal_manager_core::store::{PendingState, Tables};
 use shoal_proto::model::{
     Availability, Cluster, ClusterId, ClusterSpec, Endpoint, GenericResources, Id as _, JoinTokens, Meta, Network,
@@ -137,7 +137,7 @@ impl Shape {
             spec_version: Version(10),
             service,
             service_name: stored.spec.name.clone(),
-            service_labels: SortedMap::new(),
+            service_labels: BTreeMap::new(),
             slot: (number - 1) % self.replicas + 1,
             node,
             status: TaskStatus {
@@ -199,7 +199,7 @@ fn node(number: u64) -> Node {
         manager: None,
         data_path_address: String::new(),
         ingress_address: None,
-        attachments: SortedMap::default(),
+        attachments: BTreeMap::default(),
         has_recorded_volumes: false,
     }
 }

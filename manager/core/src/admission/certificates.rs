@@ -1,6 +1,7 @@
 //! Checks that a supplied certificate fits each host that is to get it.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{ControlError, RouteSpec, SecretOrConfig, ServiceRoutes, ServiceSpec, Timestamp};
 use shoal_syntax::label::VERSION_OF;
 
@@ -18,7 +19,7 @@ pub(crate) fn check_certificates<'a>(
     now: Timestamp,
 ) -> Result<(), ControlError> {
     let mut problems = Problems::default();
-    let mut parsed = SortedMap::new();
+    let mut parsed = BTreeMap::new();
     let groups = specs.into_iter().flat_map(|spec| {
         let routes = ServiceRoutes::from_labels(&spec.labels).unwrap_or_default().unwrap_or_default();
         by_certificate(&routes).into_iter().map(move |group| (spec, group))
@@ -48,7 +49,7 @@ pub(crate) fn check_certificates<'a>(
 
 /// Merges the groups that name the same certificate.
 fn by_certificate(routes: &ServiceRoutes) -> Vec<RouteSpec> {
-    let mut merged: SortedMap<&String, RouteSpec> = SortedMap::new();
+    let mut merged: BTreeMap<&String, RouteSpec> = BTreeMap::new();
     for group in &routes.groups {
         let Some(name) = &group.certificate else { continue };
         let entry = merged.entry(name).or_default();

@@ -3,7 +3,8 @@
 //! A newline in such a value would add a line to a container's /etc/hosts, /etc/hostname or resolv.conf, or forge a syslog
 //! record. Values that a stored service already has are accepted, so that it can still be scaled and updated.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{ControlError, LogDriver, NodeDescription, ServiceSpec};
 
 use super::Problems;
@@ -35,7 +36,7 @@ pub(super) fn check_default_log_tag(driver: Option<&LogDriver>, problems: &mut P
 }
 
 /// Returns the values to check, each with the name of its API field.
-fn values(spec: &ServiceSpec) -> SortedSet<(&'static str, String)> {
+fn values(spec: &ServiceSpec) -> BTreeSet<(&'static str, String)> {
     let container = &spec.task.container;
     let fields: [(&str, Vec<String>); 9] = [
         ("ContainerSpec.Hostname", sample_hostname(spec).into_iter().collect()),

@@ -1,6 +1,7 @@
 //! Validation of the dependencies among services.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::ServiceSpec;
 
 use crate::store::{Tables, fold_case};
@@ -9,7 +10,7 @@ use crate::store::{Tables, fold_case};
 pub(crate) fn check_dependencies(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
     let first = spec.dependencies()?.into_iter().map(|(name, _)| (name, spec.name.clone()));
     let mut open: Vec<(String, String)> = first.collect();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     while let Some((name, path)) = open.pop() {
         let path = format!("{path} -> {name}");
         if name.eq_ignore_ascii_case(&spec.name) {

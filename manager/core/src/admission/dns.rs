@@ -1,6 +1,7 @@
 //! Validation of the swarm's DNS providers and published hosts, and of the secrets that the swarm's labels name.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{ControlError, Labels, SecretOrConfig, is_host_name};
 use shoal_syntax::label::{self, DNS_PROVIDERS, DNS_PUBLISH, LabelError};
 
@@ -27,7 +28,7 @@ fn check_lists(labels: &Labels) -> Result<(), LabelError> {
             let problem = format!("it has {} entries: list at most {DNS_ENTRIES_MAX}", entries.len());
             return Err(LabelError::new(key, &problem));
         }
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         for entry in entries {
             let (name, domain) = if key == DNS_PROVIDERS {
                 let (domain, _) = entry.split_once('=').ok_or_else(|| LabelError::malformed(key, entry))?;

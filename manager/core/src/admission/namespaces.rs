@@ -1,6 +1,7 @@
 //! Validation of `shoal.namespaces`: the service that joins namespaces, and the services that own them.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{CONFINED, ControlError, DnsConfig, ROUTE, ServiceMode, ServiceSpec};
 use shoal_syntax::label::{AUTOSCALE, HOME, NAMESPACES};
 use shoal_syntax::namespaces::Namespaces;
@@ -19,7 +20,7 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
         Ok(_) => {}
         Err(error) => problems.add(error.to_string()),
     }
-    for name in namespace_owners(&spec.task).collect::<SortedSet<_>>() {
+    for name in namespace_owners(&spec.task).collect::<BTreeSet<_>>() {
         match tables.service_named(name) {
             Some(owner) => check_pair(spec, &owner.spec, &mut problems),
             None => problems.add(format!("container label {NAMESPACES}: service {name} not found: create it first")),
@@ -33,7 +34,7 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
     }
     // A task that joins another also enters the namespaces that this one has joined.
     let mut open = tables.namespace_joiners(&spec.name);
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     while let Some(joiner) = open.pop() {
         if seen.insert(joiner.id) {
             check_confined_joiner(tables, &joiner.spec, spec, &mut problems);
@@ -91,7 +92,7 @@ fn check_confined_joiner(tables: &Tables, joiner: &ServiceSpec, owner: &ServiceS
 
 fn joins_itself(tables: &Tables, spec: &ServiceSpec) -> bool {
     let mut open: Vec<&str> = namespace_owners(&spec.task).collect();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     while let Some(name) = open.pop() {
         if name.eq_ignore_ascii_case(&spec.name) {
             return true;

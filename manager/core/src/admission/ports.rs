@@ -1,6 +1,7 @@
 //! Validation of published ports, within one service and against other services.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{EndpointMode, EndpointSpec, PortProtocol, PublishMode, Service, ServiceId, ServiceSpec};
 
 use super::Problems;
@@ -21,7 +22,7 @@ pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
          endpoint mode vip"
             .to_owned()
     });
-    let mut seen: SortedMap<_, SortedSet<_>> = SortedMap::new();
+    let mut seen: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for port in &spec.ports {
         problems.add_if(port.target_port == 0, || {
             "EndpointSpec: target port 0 is invalid: use the container's port, 1 to 65535".to_owned()
@@ -42,7 +43,7 @@ const DEFAULT_MANAGER_PORT: u16 = 2377;
 pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problems: &mut Problems) {
     let manager_ports =
         tables.members().into_iter().filter_map(|member| member.address.rsplit_once(':')?.1.parse().ok());
-    let manager_ports: SortedSet<u16> = manager_ports.chain([DEFAULT_MANAGER_PORT]).collect();
+    let manager_ports: BTreeSet<u16> = manager_ports.chain([DEFAULT_MANAGER_PORT]).collect();
     let data_path_port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
     for port in spec.ports.iter().filter(|port| port.published_port != 0) {
         let number = port.published_port;
@@ -61,7 +62,7 @@ pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problem
 /// Rejects ports that another service already publishes. Two services may share a port in host mode; their tasks are
 /// then never placed on the same node.
 pub(super) fn check_conflicts(tables: &Tables, own: Option<ServiceId>, spec: &EndpointSpec, problems: &mut Problems) {
-    let mut users: SortedMap<(PortProtocol, u16), Vec<(&Service, PublishMode)>> = SortedMap::new();
+    let mut users: BTreeMap<(PortProtocol, u16), Vec<(&Service, PublishMode)>> = BTreeMap::new();
     users.extend(spec.ports.iter().map(|port| ((port.protocol, port.published_port), Vec::new())));
     for service in tables.services().filter(|service| Some(service.id) != own) {
         for port in service.spec.endpoint.ports.iter().chain(&service.endpoint.ports) {

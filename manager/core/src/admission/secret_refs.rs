@@ -1,6 +1,7 @@
 //! Validation of a service's references to secrets and configs.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{
     ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget,
 };
@@ -76,7 +77,7 @@ fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
 
 /// Rejects secrets and configs whose target path collides with each other or with a mount.
 fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
-    let mut taken: SortedMap<String, &SecretOrConfigRef> = SortedMap::new();
+    let mut taken: BTreeMap<String, &SecretOrConfigRef> = BTreeMap::new();
     for reference in &container.secrets_and_configs {
         let Some(path) = reference.path() else { continue };
         let (kind, name) = (reference.kind, &reference.name);

@@ -1,6 +1,7 @@
 //! Validation of service specs and service updates.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
     AT_MOST_ONE, ControlError, ControlErrorKind, EndpointOptions, NetworkDriver, PublishMode, Service, ServiceId,
     ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
@@ -140,7 +141,7 @@ fn check_update(kind: &str, config: &UpdateConfig, problems: &mut Problems) {
 
 fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) {
     let ingress_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     let (mut local_networks, mut overlays) = (0, 0);
     for attachment in &spec.task.networks {
         let target = attachment.target.as_str();

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use shoal_collections::IndirectSort;
 use shoal_proto::model::{AddressFamilies, Cidr, ControlError, ControlErrorKind, IpamConfig, NetworkSpec};
 
 use super::Problems;
@@ -68,7 +67,7 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
     if lacks(&subnets, false) {
         subnets.push(free_ipv6_subnet(tables).ok_or_else(|| exhausted("IPv6 addresses"))?);
     }
-    subnets.indirect_sort_by_key(|subnet| subnet.address.is_ipv6());
+    subnets.sort_by_key(|subnet| subnet.address.is_ipv6());
     Ok(subnets)
 }
 

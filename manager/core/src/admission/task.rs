@@ -1,8 +1,8 @@
 //! Validation of task specs: container, resources, restart policy and placement.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{ContainerSpec, HealthCheck, LogConfig, MountKind, Resources, TaskSpec};
 use shoal_syntax::hooks::Hook;
 use shoal_syntax::host_access::HostAccess;
@@ -43,7 +43,7 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     problems.add_if(hostname.len() > HOSTNAME_LENGTH && !hostname.contains("{{"), || {
         format!("ContainerSpec: hostname is too long, {} characters: use at most {HOSTNAME_LENGTH}", hostname.len())
     });
-    let mut targets = SortedSet::new();
+    let mut targets = BTreeSet::new();
     for mount in &container.mounts {
         let target = mount.target.as_str();
         problems.add_if(!targets.insert(target.trim_end_matches('/')), || {

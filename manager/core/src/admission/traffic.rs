@@ -1,6 +1,7 @@
 //! Validation of the labels for canaries and autoscaling.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
     CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceRoutes, ServiceSpec, Share, TaskTls,
 };
@@ -90,7 +91,7 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
     if is_changed {
         refuse(format!("needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix, and of replace-prefix and task-tls"));
     }
-    let ports: SortedSet<_> = spec.endpoint.ports.iter().collect();
+    let ports: BTreeSet<_> = spec.endpoint.ports.iter().collect();
     if let Some(port) = stable.endpoint.ports.iter().find(|port| !ports.contains(port)) {
         refuse(format!("would no longer have its port {} published as before", port.target_port));
     }

@@ -1,8 +1,8 @@
 //! A time in which a manager has no leader. The manager announces the start itself, and hands the end to the next leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     AlertChannel, AlertChannelId, AlertRequest, Announced, Id, Meta, NodeId, Problem, ProblemEnd, ProblemId,
     ProblemRecord, Rule, Timestamp,
@@ -30,7 +30,7 @@ pub(super) struct Outage {
 pub(super) fn speaks_at(
     tables: &Tables,
     own: NodeId,
-    reachable: &SortedSet<NodeId>,
+    reachable: &BTreeSet<NodeId>,
     since: Timestamp,
 ) -> Option<Timestamp> {
     tables.node(own)?.manager.as_ref()?;

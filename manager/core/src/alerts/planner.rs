@@ -4,10 +4,10 @@
 //! message is repeated only if its sender fails between the receiver's answer and the commit.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     AlertChannel, AlertChannelId, AlertRequest, Announced, ChannelKind, NodeId, ProblemRecord, SubjectKind, Timestamp,
 };
@@ -29,7 +29,7 @@ pub enum Standing {
     /// Another manager leads.
     Follower,
     /// It knows of no leader, and is connected to these other managers.
-    Leaderless(SortedSet<NodeId>),
+    Leaderless(BTreeSet<NodeId>),
 }
 
 /// The work that is due.
@@ -92,7 +92,7 @@ struct Pace {
 pub struct Planner {
     own: NodeId,
     describe: DescribeOutage,
-    channels: SortedMap<AlertChannelId, Pace>,
+    channels: BTreeMap<AlertChannelId, Pace>,
     leaderless_since: Option<Timestamp>,
     /// Set from when this manager announces an outage until a leader has stored it.
     outage: Option<Outage>,
@@ -108,7 +108,7 @@ impl Planner {
         Self {
             own,
             describe,
-            channels: SortedMap::new(),
+            channels: BTreeMap::new(),
             leaderless_since: None,
             outage,
             next_outage_report: Timestamp(0),
@@ -256,10 +256,10 @@ fn interval(tables: &Tables, kind: ChannelKind) -> Duration {
 fn compose(tables: &Tables, channel: &Arc<AlertChannel>, mut all: Vec<(Arc<ProblemRecord>, Announced)>) -> Message {
     if matches!(channel.spec.kind, ChannelKind::PagerDuty | ChannelKind::Webhook) {
         // A program gets each problem on its own, and one occurrence's end before the next one's start.
-        all.indirect_sort_by_key(|(record, _)| (record.meta.created_at, record.end.is_none()));
+        all.sort_by_key(|(record, _)| (record.meta.created_at, record.end.is_none()));
         all.truncate(1);
     } else {
-        all.indirect_sort_by_key(|(it, _)| (it.end.is_some(), Reverse(it.problem.severity), it.problem.since));
+        all.sort_by_key(|(it, _)| (it.end.is_some(), Reverse(it.problem.severity), it.problem.since));
         all.truncate(MESSAGE_RECORDS_MAX);
     }
     let item = |record: &ProblemRecord| Item::new(&record.problem, record.end, affected(tables, channel, record));
@@ -277,5 +277,5 @@ fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> V
             && is_in_stacks(channel, &record.problem)
             && causes(tables, &record.problem).any(|it| it.id == cause.id)
     });
-    caused.map(|record| record.problem.subject.name.clone()).collect::<SortedSet<_>>().into_iter().collect()
+    caused.map(|record| record.problem.subject.name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
 }

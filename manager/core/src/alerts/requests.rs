@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::IndirectSort;
 use shoal_proto::codec;
 use shoal_proto::model::{
     AlertChannel, AlertChannelSpec, AlertRequest, ChannelKind, ControlError, ControlErrorKind, ControlReply,
@@ -23,9 +22,9 @@ use crate::store::{PendingState, Tables};
 
 pub(crate) fn list(tables: &Tables, now: Timestamp) -> ControlReply {
     let mut channels: Vec<_> = tables.alert_channels().map(|channel| redacted(channel)).collect();
-    channels.indirect_sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
+    channels.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
     let mut silences: Vec<_> = tables.silences().filter(|it| it.until > now).map(|it| Silence::clone(it)).collect();
-    silences.indirect_sort_by_key(|silence| silence.until);
+    silences.sort_by_key(|silence| silence.until);
     ControlReply::Alerts { channels, silences }
 }
 

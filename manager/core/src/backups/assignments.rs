@@ -1,8 +1,8 @@
 //! Builds the data jobs in a worker's assignments. A node has a repository's credentials only during a job that needs them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
@@ -17,7 +17,7 @@ use crate::volumes::identity::required_identity;
 use crate::volumes::protected::ProtectedSlot;
 
 /// Returns the issued jobs in which a node takes part, as performer or as receiver.
-pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> SortedMap<DataJobId, Arc<DataJobAssignment>> {
+pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
     let issued = tables.node_data_jobs(node).filter(|(_, job)| job.issued_at.is_some());
     issued.map(|(record, job)| (job.id, Arc::new(assignment(tables, record, job)))).collect()
 }

@@ -2,7 +2,8 @@
 //!
 //! Reports are leader memory. The nodes repeat them to each new leader.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId, Protection, ProtectionId,
@@ -28,7 +29,7 @@ use crate::volumes::protected::{ProtectedSlot, check_node, has_tree};
 pub(crate) struct Controller {
     pub(crate) reports: DataJobReports,
     /// The records to examine in the next iteration.
-    due: SortedSet<ProtectionId>,
+    due: BTreeSet<ProtectionId>,
     poll_at: Timestamp,
     /// Every slot that needs a record has one.
     is_complete: bool,
@@ -83,7 +84,7 @@ impl Controller {
         if pending.now() >= self.poll_at {
             self.poll_at = pending.now() + PROTECTION_POLL;
             self.due.extend(pending.tables().protections().map(|record| record.id));
-            let jobs: SortedSet<DataJobId> =
+            let jobs: BTreeSet<DataJobId> =
                 pending.tables().protections().flat_map(|record| &record.jobs).map(|job| job.id).collect();
             self.reports.retain(|id, _| jobs.contains(id));
         }
@@ -117,7 +118,7 @@ fn shorten(text: &mut String) {
 /// Creates a record for each slot that needs one. Returns false if the log entry is full.
 fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
     let tables = pending.tables();
-    let mut slots = SortedSet::new();
+    let mut slots = BTreeSet::new();
     if tables.cluster().is_some_and(|cluster| is_requested(&cluster.spec.labels)) {
         slots.insert((String::new(), 0));
     }
@@ -149,7 +150,7 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             scheduled_until: Timestamp::default(),
             switch: None,
             jobs: Vec::new(),
-            outcomes: SortedMap::new(),
+            outcomes: BTreeMap::new(),
         };
         if ProtectedSlot::new(pending.tables(), &record).is_needed_by_group(&record) != Some(false) {
             execute(pending, random, Step::SetProtection(Box::new(record)));

@@ -2,9 +2,9 @@
 //!
 //! Errors never quote a value, or a line that may be a password.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Labels, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Sensitive};
 use shoal_syntax::label::BACKUP_SECRET;
 
@@ -36,7 +36,7 @@ pub(crate) fn secret<'a>(tables: &'a Tables, labels: &Labels) -> Option<&'a Arc<
 }
 
 /// Returns restic's environment variables from the secret, if they are enough for the repository at `location`.
-pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result<SortedMap<String, Sensitive>, String> {
+pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     let parsed = if secret.driver.is_some() {
         Err("it comes from a driver".to_owned())
     } else {
@@ -45,7 +45,7 @@ pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result
     parsed.map_err(|reason| format!("backups cannot use secret {}: {reason}", secret.name))
 }
 
-fn parse(data: &[u8], location: &str) -> Result<SortedMap<String, Sensitive>, String> {
+fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     let variables = variables::parse(data, ALLOWED, "keep only RESTIC_PASSWORD and the storage's credentials")?;
     for (_, names) in REQUIRED.iter().filter(|(prefix, _)| location.starts_with(prefix)) {
         if !names.iter().any(|name| variables.get(*name).is_some_and(|value| !value.0.is_empty())) {

@@ -1,6 +1,7 @@
 //! Says what the loss of nodes would cost a volume.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{Activity, NodeId, Protection, RecoveryPoint, Timestamp, VolumeRecord};
 
 use super::slot::users_of;
@@ -9,11 +10,7 @@ use crate::store::Tables;
 use crate::volumes::protected::{has_tree, is_up, protections_of};
 
 /// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
-pub(crate) fn recovery(
-    tables: &Tables,
-    volume: &VolumeRecord,
-    lost: &SortedSet<NodeId>,
-) -> Option<(Timestamp, String)> {
+pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
     let covers = |point: &RecoveryPoint| has_tree(&point.trees, &volume.name);
     let sharing = tables.copy_records(volume.node, &volume.name).filter(|other| other.is_current);
     let mut copies = Vec::new();

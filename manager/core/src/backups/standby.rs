@@ -3,7 +3,8 @@
 //! Invariant: a complete copy is deleted only when its successor has the same data, or the home has just confirmed that it
 //! has. Any other copy that is no longer wanted becomes a volume.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, DataJob, DataJobSuccess, DataWork, Node, NodeId, RecoveryPoint, StagedCopy, Standby, Task,
@@ -160,7 +161,7 @@ pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'
             Err(reason) => obstacle = reason,
         }
     }
-    let mut copies: SortedMap<NodeId, usize> = SortedMap::new();
+    let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
     if suitable.len() > 1 {
         for copy in tables.protections().flat_map(|record| record.copies()) {
             *copies.entry(copy.node).or_default() += 1;

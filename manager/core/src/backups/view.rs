@@ -1,6 +1,7 @@
 //! Describes a slot's work in progress and its problems.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{
     Activity, ActivityView, DataJobReports, Protection, ProtectionView, Service, Switch, SwitchStage, Timestamp,
 };
@@ -18,7 +19,7 @@ use crate::volumes::records::home_name;
 
 /// Describes a record for clients, with the progress of its jobs and its problems.
 pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &Protection, now: Timestamp) -> ProtectionView {
-    let mut running = SortedMap::new();
+    let mut running = BTreeMap::new();
     for job in record.jobs.iter().rev() {
         let Some(activity) = job.work.activity() else { continue };
         let status = if job.issued_at.is_some() { "running" } else { "queued" };

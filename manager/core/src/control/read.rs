@@ -1,8 +1,8 @@
 //! Serves read requests from the leader's committed state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, ControlRequest, DataJobReports, Node, NodeId, NodeState, NodeView,
     Reachability, Service, ServiceId, ServiceView, Share, Task, TaskFilter, TaskState, TaskStatus, Timestamp,
@@ -198,9 +198,9 @@ impl Reader<'_> {
     fn tasks(&self, filter: &TaskFilter) -> Result<Vec<Arc<Task>>, ControlError> {
         let tables = self.tables;
         let services = filter.services.iter().map(|it| find_service(tables, it).map(|service| service.id));
-        let services: SortedSet<ServiceId> = services.collect::<Result<_, _>>()?;
+        let services: BTreeSet<ServiceId> = services.collect::<Result<_, _>>()?;
         let nodes = filter.nodes.iter().map(|it| find_node(tables, it).map(|node| node.id));
-        let nodes: SortedSet<NodeId> = nodes.collect::<Result<_, _>>()?;
+        let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
         let up_to_date = |task: &Task| tables.service(task.service).map(|service| is_up_to_date(tables, service, task));
         let matches_filter = |task: &Arc<Task>| {
             (services.is_empty() || services.contains(&task.service))

@@ -1,8 +1,8 @@
 //! Lists and forgets volume records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlReply, NodeId, NodeState, VolumeFault, VolumeRecord,
     VolumeRecordView, WaitForVolumes,
@@ -31,7 +31,7 @@ pub(super) fn list(tables: &Tables) -> Vec<VolumeRecordView> {
 fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
     let is_only_copy = || tables.named_volume_records(&record.name).all(|other| other.node == record.node);
     let is_current = record.is_current && (record.user.is_some() || is_only_copy());
-    let (safe_until, at_risk) = match risk::recovery(tables, record, &SortedSet::from([record.node])) {
+    let (safe_until, at_risk) = match risk::recovery(tables, record, &BTreeSet::from([record.node])) {
         _ if !record.is_current || !record.is_written => (None, String::new()),
         Some((at, text)) => (Some(at), text),
         None => (None, "everything".to_owned()),
@@ -127,7 +127,7 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
     let mut copies = records::slot_data(tables, &task);
     copies.retain(|record| record.name == dropped.name);
     copies.extend(records::unused_copies(tables, &task, &dropped.name));
-    let hosts: SortedSet<String> = copies.iter().map(|record| advice::location(tables, record)).collect();
+    let hosts: BTreeSet<String> = copies.iter().map(|record| advice::location(tables, record)).collect();
     let user = records::user_name(tables, dropped);
     let name = &dropped.name;
     let hosts = Vec::from_iter(hosts).join(" or ");
@@ -151,7 +151,7 @@ fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, Con
             || record.node.to_string() == reference
             || records::host_name(tables, record) == reference
     };
-    let nodes: SortedSet<NodeId> = tables.named_volume_records(name).filter(is_named).map(|it| it.node).collect();
+    let nodes: BTreeSet<NodeId> = tables.named_volume_records(name).filter(is_named).map(|it| it.node).collect();
     let error = |kind, text: String| Err(ControlError::new(kind, truncate_middle(text)));
     match Vec::from_iter(nodes).as_slice() {
         [node] => Ok(*node),

@@ -1,9 +1,9 @@
 //! Builds the entries of a worker's assignment set from the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     HostAttachment, LocalNetwork, MountKind, NetworkAssignment, NetworkDriver, NetworkId, NetworkService, NetworkTask,
     Node, NodeId, NodeState, PeerEndpoints, PublicationState, PublishMode, Service, ServiceBackend, ServiceEndpoints,
@@ -65,7 +65,7 @@ pub(super) fn needs_task_samples(service: &Service) -> bool {
 }
 
 /// Returns the cluster volumes that a node must mount or unmount.
-pub(super) fn volumes(tables: &Tables, node: NodeId) -> SortedMap<VolumeId, Arc<VolumeAssignment>> {
+pub(super) fn volumes(tables: &Tables, node: NodeId) -> BTreeMap<VolumeId, Arc<VolumeAssignment>> {
     let entry = |volume: &Arc<Volume>| {
         let publication = volume.publications.get(&node)?;
         let is_attached =
@@ -164,7 +164,7 @@ pub(super) fn task_addresses(task: &Task) -> impl Iterator<Item = (NetworkId, No
 }
 
 /// Returns the networks that a node needs: ingress, and those of its tasks and standalone containers.
-pub(super) fn networks_needed(tables: &Tables, node: NodeId) -> SortedSet<NetworkId> {
+pub(super) fn networks_needed(tables: &Tables, node: NodeId) -> BTreeSet<NetworkId> {
     let of_tasks = tables.node_tasks(node).flat_map(|task| task_addresses(task)).map(|(network, ..)| network);
     let standalone =
         tables.node(node).into_iter().flat_map(|node| node.attachment_addresses()).map(|(network, _)| network);
@@ -172,7 +172,7 @@ pub(super) fn networks_needed(tables: &Tables, node: NodeId) -> SortedSet<Networ
 }
 
 /// Returns the nodes that have an address on a network.
-pub(super) fn nodes_on(tables: &Tables, network: NetworkId) -> SortedSet<NodeId> {
+pub(super) fn nodes_on(tables: &Tables, network: NetworkId) -> BTreeSet<NodeId> {
     let of_tasks = tables.network_tasks(network).flat_map(|task| task_addresses(task)).map(|(_, node, _)| node);
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
     let has_attachments = |node: &Node| node.attachment_addresses().any(|(attached, _)| attached == network);
@@ -180,14 +180,14 @@ pub(super) fn nodes_on(tables: &Tables, network: NetworkId) -> SortedSet<NodeId>
 }
 
 /// Returns the user-defined networks that a service is attached to.
-pub(super) fn networks_of(tables: &Tables, service: &Service) -> SortedSet<NetworkId> {
+pub(super) fn networks_of(tables: &Tables, service: &Service) -> BTreeSet<NetworkId> {
     let with_vips = service.endpoint.virtual_ips.iter().map(|vip| vip.network);
     overlays(tables, &service.spec.task).map(|(network, _)| network.id).chain(with_vips).collect()
 }
 
 pub(super) fn service_endpoints(
     tables: &Tables,
-    suspects: &SortedSet<NodeId>,
+    suspects: &BTreeSet<NodeId>,
     id: ServiceId,
 ) -> Option<ServiceEndpoints> {
     let service = tables.service(id)?;
@@ -201,14 +201,14 @@ pub(super) fn service_endpoints(
         let (_, node, address) = task_addresses(task).find(|(network, ..)| *network == ingress)?;
         Some((task.id, ServiceBackend { address, node, listening: task.status.ports.listening }))
     };
-    let mut backends: SortedMap<_, _> = backends(tables, id, Side::Stable).filter_map(backend).collect();
+    let mut backends: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(backend).collect();
     exclude_suspects(&mut backends, |backend| suspects.contains(&backend.node));
     Some(ServiceEndpoints { name: service.spec.name.clone(), ports, backends })
 }
 
 pub(super) fn network_service(
     tables: &Tables,
-    suspects: &SortedSet<NodeId>,
+    suspects: &BTreeSet<NodeId>,
     (network, id): (NetworkId, ServiceId),
 ) -> Option<NetworkService> {
     let service = tables.service(id)?;
@@ -220,7 +220,7 @@ pub(super) fn network_service(
         let listening = task.status.ports.listening;
         Some((task.id, NetworkTask { name: task.name(), hostname, compose_name, address, node, listening }))
     };
-    let mut tasks: SortedMap<_, _> = backends(tables, id, Side::Stable).filter_map(on_network).collect();
+    let mut tasks: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(on_network).collect();
     exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
     let starting = tables
         .service_tasks(id)
@@ -244,7 +244,7 @@ fn hostname(task: &Task, node: &Node) -> Option<String> {
 }
 
 /// Removes suspected backends, unless none would remain, because the suspicion may be wrong.
-pub(super) fn exclude_suspects<T>(backends: &mut SortedMap<TaskId, T>, is_suspect: impl Fn(&T) -> bool) {
+pub(super) fn exclude_suspects<T>(backends: &mut BTreeMap<TaskId, T>, is_suspect: impl Fn(&T) -> bool) {
     if backends.values().any(|backend| !is_suspect(backend)) {
         backends.retain(|_, backend| !is_suspect(backend));
     }
@@ -273,7 +273,7 @@ pub(super) fn peer_endpoints(tables: &Tables, (network, node): (NetworkId, NodeI
 }
 
 /// Returns the DNS names of the node's standalone containers. A down node has none, so that they get no traffic.
-fn standalone_names(node: &Node, network: NetworkId) -> SortedMap<IpAddr, Vec<String>> {
+fn standalone_names(node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
     let attached = node.attachments.values().filter(|attachment| attachment.spec.network == network);
     let attached = attached.filter(|_| node.status.state != NodeState::Down);
     attached.filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone()))).collect()

@@ -3,9 +3,9 @@
 //! The records are built from the store, compared and kept once, however many workers receive them. Each session tracks
 //! which networks its worker has. A worker that has a network has been sent all of that network's records.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, EndpointDigest, NetworkId, NetworkService, NodeId, PeerEndpoints, Revision, ServiceEndpoints,
@@ -20,19 +20,19 @@ use crate::store::Tables;
 pub(super) struct Discovery {
     pub(super) stale: StaleRecords,
     /// The services with published ports. `None` until the first worker needs them.
-    services: Option<SortedMap<ServiceId, Arc<ServiceEndpoints>>>,
+    services: Option<BTreeMap<ServiceId, Arc<ServiceEndpoints>>>,
     /// The networks that some worker has or had.
-    networks: SortedMap<NetworkId, NetworkRecords>,
+    networks: BTreeMap<NetworkId, NetworkRecords>,
     /// The names of the networks that standalone containers may attach to.
-    attachable: Option<Arc<SortedMap<NetworkId, String>>>,
+    attachable: Option<Arc<BTreeMap<NetworkId, String>>>,
 }
 
 /// The records that may have changed.
 #[derive(Debug, Default)]
 pub(super) struct StaleRecords {
-    pub(super) services: SortedSet<ServiceId>,
-    pub(super) peers: SortedSet<(NetworkId, NodeId)>,
-    pub(super) names: SortedSet<(NetworkId, ServiceId)>,
+    pub(super) services: BTreeSet<ServiceId>,
+    pub(super) peers: BTreeSet<(NetworkId, NodeId)>,
+    pub(super) names: BTreeSet<(NetworkId, ServiceId)>,
     /// The set of networks, or their properties, may have changed.
     pub(super) networks: bool,
 }
@@ -40,18 +40,18 @@ pub(super) struct StaleRecords {
 /// The records of one network.
 #[derive(Debug)]
 struct NetworkRecords {
-    peers: SortedMap<NodeId, Arc<PeerEndpoints>>,
-    names: SortedMap<ServiceId, Arc<NetworkService>>,
+    peers: BTreeMap<NodeId, Arc<PeerEndpoints>>,
+    names: BTreeMap<ServiceId, Arc<NetworkService>>,
 }
 
 /// The records that have changed. `None` means removed.
 #[derive(Debug, Default)]
 pub(super) struct DiscoveryChanges {
-    services: SortedMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
+    services: BTreeMap<ServiceId, Option<Arc<ServiceEndpoints>>>,
     /// Copies without ports of the `services` whose ports are unchanged. A port range has thousands.
-    without_ports: SortedMap<ServiceId, Arc<ServiceEndpoints>>,
-    peers: SortedMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
-    names: SortedMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
+    without_ports: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
+    peers: BTreeMap<(NetworkId, NodeId), Option<Arc<PeerEndpoints>>>,
+    names: BTreeMap<(NetworkId, ServiceId), Option<Arc<NetworkService>>>,
     /// Each worker's set of networks may also have changed.
     pub(super) networks: bool,
 }
@@ -82,7 +82,7 @@ impl DiscoveryChanges {
 
 impl Discovery {
     /// Rebuilds the stale records and returns those that changed.
-    pub(super) fn update(&mut self, tables: &Tables, suspects: &SortedSet<NodeId>) -> DiscoveryChanges {
+    pub(super) fn update(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> DiscoveryChanges {
         let stale = std::mem::take(&mut self.stale);
         let mut changes = DiscoveryChanges { networks: stale.networks, ..DiscoveryChanges::default() };
         if stale.networks {
@@ -123,7 +123,7 @@ impl Discovery {
     }
 
     /// Returns the names of the networks that standalone containers may attach to.
-    pub(super) fn attachable(&mut self, tables: &Tables) -> Arc<SortedMap<NetworkId, String>> {
+    pub(super) fn attachable(&mut self, tables: &Tables) -> Arc<BTreeMap<NetworkId, String>> {
         let build = || {
             let open = tables.networks().filter(|network| network.spec.attachable && !network.spec.ingress);
             Arc::new(open.map(|network| (network.id, network.spec.name.clone())).collect())
@@ -132,11 +132,7 @@ impl Discovery {
     }
 
     /// Adds all published services to a worker's diff.
-    pub(super) fn add_services(
-        &mut self,
-        (tables, suspects): (&Tables, &SortedSet<NodeId>),
-        diff: &mut AssignmentDiff,
-    ) {
+    pub(super) fn add_services(&mut self, (tables, suspects): (&Tables, &BTreeSet<NodeId>), diff: &mut AssignmentDiff) {
         let build = || {
             let entry = |id| Some((id, Arc::new(assignments::service_endpoints(tables, suspects, id)?)));
             tables.services().filter_map(|service| entry(service.id)).collect()
@@ -149,7 +145,7 @@ impl Discovery {
     pub(super) fn add_network(
         &mut self,
         (network, node): (NetworkId, NodeId),
-        (tables, suspects): (&Tables, &SortedSet<NodeId>),
+        (tables, suspects): (&Tables, &BTreeSet<NodeId>),
         diff: &mut AssignmentDiff,
     ) {
         let records = self.networks.entry(network).or_insert_with(|| NetworkRecords::build(network, tables, suspects));
@@ -191,7 +187,7 @@ impl Discovery {
 }
 
 impl NetworkRecords {
-    fn build(network: NetworkId, tables: &Tables, suspects: &SortedSet<NodeId>) -> Self {
+    fn build(network: NetworkId, tables: &Tables, suspects: &BTreeSet<NodeId>) -> Self {
         let peer = |node| Some((node, Arc::new(assignments::peer_endpoints(tables, (network, node))?)));
         let name =
             |service| Some((service, Arc::new(assignments::network_service(tables, suspects, (network, service))?)));
@@ -203,7 +199,7 @@ impl NetworkRecords {
 }
 
 /// Sets or removes an entry, and returns the change if there was one.
-fn replace<K: Ord, V: PartialEq>(map: &mut SortedMap<K, Arc<V>>, key: K, record: Option<V>) -> Option<Option<Arc<V>>> {
+fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, Arc<V>>, key: K, record: Option<V>) -> Option<Option<Arc<V>>> {
     if map.get(&key).map(|known| &**known) == record.as_ref() {
         return None;
     }

@@ -5,9 +5,9 @@
 //! deadline has passed. If a node's proxy still has requests open to the task, the worker is told to extend that deadline.
 //! This state is derived from the store and from acknowledgements, so a new leader asks every node again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Drained, NodeId, Revision, ServiceId, Task, TaskId, TaskState};
 
 use super::assignments::{can_serve, is_backend, is_leaving};
@@ -16,9 +16,9 @@ use crate::store::{Difference, Tables};
 /// All draining tasks.
 #[derive(Debug, Default)]
 pub(super) struct Drains {
-    tasks: SortedMap<TaskId, DrainingTask>,
+    tasks: BTreeMap<TaskId, DrainingTask>,
     /// For each node, the tasks that have left its routes and to which it still has requests open.
-    open_requests: SortedMap<NodeId, SortedSet<TaskId>>,
+    open_requests: BTreeMap<NodeId, BTreeSet<TaskId>>,
 }
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ struct DrainingTask {
     /// The log index at which the task left the endpoints.
     index: u64,
     /// The revision that each node has yet to acknowledge.
-    pending_acks: SortedMap<NodeId, Revision>,
+    pending_acks: BTreeMap<NodeId, Revision>,
     progress: Progress,
 }
 
@@ -45,7 +45,7 @@ impl Drains {
     pub(super) fn from_tables(tables: &Tables) -> Self {
         let entry = |task: &Arc<Task>| Some((task.id, DrainingTask::new(task, tables.index(), Progress::Sent)?));
         let tasks = tables.leaving_tasks().filter(|task| is_draining(task)).filter_map(entry).collect();
-        Self { tasks, open_requests: SortedMap::new() }
+        Self { tasks, open_requests: BTreeMap::new() }
     }
 
     /// Handles a task change. Returns the task and its node if that worker's drain state is now stale.
@@ -88,7 +88,7 @@ impl Drains {
     }
 
     /// Replaces a node's list of tasks with open requests. Returns those that are draining, with their nodes.
-    pub(super) fn set_open_requests(&mut self, node: NodeId, tasks: SortedSet<TaskId>) -> Vec<(TaskId, NodeId)> {
+    pub(super) fn set_open_requests(&mut self, node: NodeId, tasks: BTreeSet<TaskId>) -> Vec<(TaskId, NodeId)> {
         let draining = tasks.iter().filter_map(|id| Some((*id, self.tasks.get(id)?.node))).collect();
         if tasks.is_empty() {
             self.open_requests.remove(&node);
@@ -104,7 +104,7 @@ impl Drains {
     }
 
     /// Records that all changes have been sent. `pending_acks` returns the unacknowledged revisions for a service.
-    pub(super) fn mark_sent(&mut self, pending_acks: impl Fn(ServiceId) -> SortedMap<NodeId, Revision>) {
+    pub(super) fn mark_sent(&mut self, pending_acks: impl Fn(ServiceId) -> BTreeMap<NodeId, Revision>) {
         for drain in self.in_progress().filter(|drain| drain.progress == Progress::Decided) {
             drain.pending_acks = pending_acks(drain.service);
             drain.progress = Progress::Sent;
@@ -146,7 +146,7 @@ impl Drains {
 
 impl DrainingTask {
     fn new(task: &Task, index: u64, progress: Progress) -> Option<Self> {
-        Some(Self { service: task.service, node: task.node?, index, pending_acks: SortedMap::new(), progress })
+        Some(Self { service: task.service, node: task.node?, index, pending_acks: BTreeMap::new(), progress })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reports the load-balancing state of a service's tasks to users.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{EndpointState, ServiceId, Task, TaskEndpoint, TaskId, TaskState, TaskTraffic};
 
 use super::Dispatcher;
@@ -20,7 +21,7 @@ impl Dispatcher {
         &self,
         service: ServiceId,
         tables: &Tables,
-        traffic: &SortedMap<TaskId, TaskTraffic>,
+        traffic: &BTreeMap<TaskId, TaskTraffic>,
     ) -> Vec<TaskEndpoint> {
         let endpoint = |task: &Task| {
             let node = task.node?;

@@ -1,8 +1,8 @@
 //! Builds the moves in a worker's assignments.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Move, MoveAssignment, MoveId, MovePhase, NodeId};
 
 use super::assignments::assignment;
@@ -10,7 +10,7 @@ use crate::store::{Slot, Tables};
 use crate::volumes::slot_set::is_wanted;
 
 /// Returns the moves that wait for the node.
-pub(super) fn node_moves(tables: &Tables, node: NodeId) -> SortedMap<MoveId, Arc<MoveAssignment>> {
+pub(super) fn node_moves(tables: &Tables, node: NodeId) -> BTreeMap<MoveId, Arc<MoveAssignment>> {
     let awaiting = tables.moves().filter(|object| object.awaits(node));
     awaiting.map(|object| (object.id, Arc::new(move_assignment(tables, object, node)))).collect()
 }

@@ -1,8 +1,8 @@
 //! The route table. It is built once, and sent only to the nodes that serve routes, because it holds private keys.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, ProxySettings, Route, RouteBackend,
     RouteDiff, RouteKey, RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, ServiceRoutes, ServiceSpec,
@@ -29,9 +29,9 @@ pub(super) struct Routes {
     table: RouteTable,
     /// What the current flush has changed.
     pub(super) changes: RouteDiff,
-    stale_hosts: SortedSet<String>,
+    stale_hosts: BTreeSet<String>,
     /// The services with forward authentication. Their records depend on other services.
-    protected: SortedSet<ServiceId>,
+    protected: BTreeSet<ServiceId>,
     are_protected_stale: bool,
     /// False if any record may be stale.
     is_built: bool,
@@ -58,8 +58,8 @@ impl Routes {
     pub(super) fn update(
         &mut self,
         tables: &Tables,
-        suspects: &SortedSet<NodeId>,
-        stale_services: &SortedSet<ServiceId>,
+        suspects: &BTreeSet<NodeId>,
+        stale_services: &BTreeSet<ServiceId>,
     ) {
         let has_routes = tables.routed_services().next().is_some();
         let mut hosts = std::mem::take(&mut self.stale_hosts);
@@ -128,7 +128,7 @@ impl Routes {
 
 /// Returns the tasks that are ready for a service's requests.
 #[must_use]
-pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> SortedMap<TaskId, RouteBackend> {
+pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeMap<TaskId, RouteBackend> {
     let ingress = tables.ingress().map(|network| network.id);
     let backend = |task: &Arc<Task>| {
         let (_, node, address) = task_addresses(task).find(|(network, ..)| Some(*network) == ingress)?;
@@ -138,7 +138,7 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> Sorted
 }
 
 /// Keeps a task on its original port until it is known to listen on a route's new one.
-fn original_ports(tables: &Tables, task: &Task) -> SortedMap<u16, u16> {
+fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
     let ports = &task.status.ports;
     let routes = tables.route_spec(task.service).into_iter().flat_map(|spec| spec.to_tasks());
     let original = |route: &Route| {
@@ -187,7 +187,7 @@ fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes
     record
 }
 
-fn service_record(tables: &Tables, suspects: &SortedSet<NodeId>, id: ServiceId) -> Option<ServiceRecord> {
+fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -> Option<ServiceRecord> {
     let routes = tables.route_spec(id)?;
     let service = tables.service(id)?;
     let mut backends = route_backends(tables, id, Side::Stable);

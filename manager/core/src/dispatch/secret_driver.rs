@@ -4,9 +4,9 @@
 //! worker no longer needs it. Each driver has its own concurrency limit, so one that hangs delays only the tasks that
 //! need it. The shell makes the calls and the session holds the data; none is kept here.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     NodeId, SecretOrConfig, SecretOrConfigAssignment, SecretOrConfigId, SensitiveBytes, TaskId, Timestamp,
 };
@@ -20,8 +20,8 @@ use crate::store::Tables;
 /// The requests of all sessions, keyed by the ID under which the result is sent: [`SecretOrConfigId::for_task`].
 #[derive(Debug, Default)]
 pub(super) struct DriverRequests {
-    open: SortedMap<SecretOrConfigId, PendingRequest>,
-    drivers: SortedMap<String, DriverQueue>,
+    open: BTreeMap<SecretOrConfigId, PendingRequest>,
+    drivers: BTreeMap<String, DriverQueue>,
 }
 
 /// A request that has not succeeded yet.
@@ -39,9 +39,9 @@ struct PendingRequest {
 
 #[derive(Debug, Default)]
 struct DriverQueue {
-    waiting: SortedSet<(Timestamp, SecretOrConfigId)>,
+    waiting: BTreeSet<(Timestamp, SecretOrConfigId)>,
     /// The requests awaiting a response, including any that are no longer needed.
-    in_flight: SortedSet<SecretOrConfigId>,
+    in_flight: BTreeSet<SecretOrConfigId>,
 }
 
 /// The data from a driver, or an error message.

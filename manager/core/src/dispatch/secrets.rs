@@ -2,9 +2,9 @@
 //!
 //! Data from a secret driver is sent under a per-task ID once the driver has responded.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentDiff, NodeId, SecretOrConfig, SecretOrConfigAssignment, SecretOrConfigId, Task, TaskId,
 };
@@ -17,13 +17,13 @@ use crate::store::Tables;
 #[derive(Debug, Default)]
 pub(super) struct SessionSecrets {
     /// The tasks that refer to each one.
-    users: SortedMap<SecretOrConfigId, SortedSet<TaskId>>,
-    by_task: SortedMap<TaskId, SortedSet<SecretOrConfigId>>,
-    sent: SortedSet<SecretOrConfigId>,
+    users: BTreeMap<SecretOrConfigId, BTreeSet<TaskId>>,
+    by_task: BTreeMap<TaskId, BTreeSet<SecretOrConfigId>>,
+    sent: BTreeSet<SecretOrConfigId>,
     /// Those that were added or removed since the last diff.
-    stale: SortedSet<SecretOrConfigId>,
+    stale: BTreeSet<SecretOrConfigId>,
     /// Driver responses that have not been sent yet.
-    driver_responses: SortedMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>,
+    driver_responses: BTreeMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>,
 }
 
 impl SessionSecrets {
@@ -36,7 +36,7 @@ impl SessionSecrets {
         (tables, driver_requests): (&Tables, &mut DriverRequests),
     ) {
         let previous = self.by_task.remove(&id).unwrap_or_default();
-        let mut wanted = SortedSet::new();
+        let mut wanted = BTreeSet::new();
         for object in task.into_iter().flat_map(needed) {
             let driver_backed = tables.secret_or_config(object).filter(|object| object.spec.driver.is_some());
             let sent_as = if driver_backed.is_some() { object.for_task(id) } else { object };
@@ -73,7 +73,7 @@ impl SessionSecrets {
 
     /// Adds all removals to the diff, and additions up to a size limit. Returns whether more remain.
     pub(super) fn add_to_diff(&mut self, tables: &Tables, diff: &mut AssignmentDiff) -> bool {
-        let (added, removed): (SortedSet<SecretOrConfigId>, SortedSet<SecretOrConfigId>) =
+        let (added, removed): (BTreeSet<SecretOrConfigId>, BTreeSet<SecretOrConfigId>) =
             std::mem::take(&mut self.stale).into_iter().partition(|id| self.users.contains_key(id));
         self.driver_responses.retain(|id, _| !removed.contains(id));
         diff.secrets_and_configs.extend(removed.into_iter().filter(|id| self.sent.remove(id)).map(|id| (id, None)));

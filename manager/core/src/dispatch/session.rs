@@ -1,9 +1,9 @@
 //! One worker's session: what it has been sent, and which parts of that are stale.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AssignmentDiff, AttachmentId, DataJobAssignment, DataJobId, Drained, FloatingRole, MoveAssignment, MoveId,
@@ -39,26 +39,26 @@ pub(super) struct Session {
     applied: Revision,
     revision: Revision,
     /// The services whose endpoints were sent but not acknowledged, each with the revision that carried them.
-    unacknowledged: SortedMap<ServiceId, Revision>,
-    drained: SortedMap<TaskId, Drained>,
-    tasks: SortedMap<TaskId, SentTask>,
-    networks: SortedMap<NetworkId, NetworkAssignment>,
+    unacknowledged: BTreeMap<ServiceId, Revision>,
+    drained: BTreeMap<TaskId, Drained>,
+    tasks: BTreeMap<TaskId, SentTask>,
+    networks: BTreeMap<NetworkId, NetworkAssignment>,
     secrets: SessionSecrets,
     has_routes: bool,
-    volumes: SortedMap<VolumeId, Arc<VolumeAssignment>>,
-    local_volumes: SortedMap<String, RecordedVolume>,
-    moves: SortedMap<MoveId, Arc<MoveAssignment>>,
-    data_jobs: SortedMap<DataJobId, Arc<DataJobAssignment>>,
-    floating: SortedMap<IpAddr, FloatingRole>,
-    attachments: SortedMap<AttachmentId, StandaloneAttachment>,
-    attachable: Arc<SortedMap<NetworkId, String>>,
+    volumes: BTreeMap<VolumeId, Arc<VolumeAssignment>>,
+    local_volumes: BTreeMap<String, RecordedVolume>,
+    moves: BTreeMap<MoveId, Arc<MoveAssignment>>,
+    data_jobs: BTreeMap<DataJobId, Arc<DataJobAssignment>>,
+    floating: BTreeMap<IpAddr, FloatingRole>,
+    attachments: BTreeMap<AttachmentId, StandaloneAttachment>,
+    attachable: Arc<BTreeMap<NetworkId, String>>,
 }
 
 /// The worker-specific assignments that may have changed. The shared records are tracked in `discovery`.
 #[derive(Debug, Default)]
 pub(super) struct StaleAssignments {
-    pub(super) tasks: SortedSet<TaskId>,
-    pub(super) drained: SortedSet<TaskId>,
+    pub(super) tasks: BTreeSet<TaskId>,
+    pub(super) drained: BTreeSet<TaskId>,
     pub(super) networks: bool,
     pub(super) volumes: bool,
     pub(super) local_volumes: bool,
@@ -73,7 +73,7 @@ pub(super) struct StaleAssignments {
 #[derive(Debug)]
 pub(super) struct FlushContext<'a> {
     pub(super) tables: &'a Tables,
-    pub(super) suspects: &'a SortedSet<NodeId>,
+    pub(super) suspects: &'a BTreeSet<NodeId>,
     pub(super) drains: &'a Drains,
     pub(super) routes: &'a Routes,
     pub(super) discovery: &'a mut Discovery,
@@ -113,18 +113,18 @@ impl Session {
             stale: StaleAssignments::default(),
             applied: Revision(0),
             revision: Revision(0),
-            unacknowledged: SortedMap::new(),
-            drained: SortedMap::new(),
-            tasks: SortedMap::new(),
-            networks: SortedMap::new(),
+            unacknowledged: BTreeMap::new(),
+            drained: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            networks: BTreeMap::new(),
             secrets: SessionSecrets::default(),
             has_routes: false,
-            volumes: SortedMap::new(),
-            local_volumes: SortedMap::new(),
-            moves: SortedMap::new(),
-            data_jobs: SortedMap::new(),
-            floating: SortedMap::new(),
-            attachments: SortedMap::new(),
+            volumes: BTreeMap::new(),
+            local_volumes: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            data_jobs: BTreeMap::new(),
+            floating: BTreeMap::new(),
+            attachments: BTreeMap::new(),
             attachable: Arc::default(),
         }
     }
@@ -273,7 +273,7 @@ impl Session {
         let tables = flush.tables;
         let needed = assignments::networks_needed(tables, node);
         let stored = tables.node(node);
-        let now: SortedMap<NetworkId, NetworkAssignment> =
+        let now: BTreeMap<NetworkId, NetworkAssignment> =
             needed.into_iter().filter_map(|id| Some((id, assignments::network(tables, id, stored?)?))).collect();
         let before = std::mem::replace(&mut self.networks, now);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
@@ -296,10 +296,7 @@ impl Session {
     }
 }
 
-fn changes<K: Ord + Clone, V: PartialEq + Clone>(
-    was: &SortedMap<K, V>,
-    is: &SortedMap<K, V>,
-) -> SortedMap<K, Option<V>> {
+fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTreeMap<K, V>) -> BTreeMap<K, Option<V>> {
     let removed = was.keys().filter(|key| !is.contains_key(key)).map(|key| (key.clone(), None));
     let new = is.iter().filter(|(key, value)| was.get(key) != Some(value));
     removed.chain(new.map(|(key, value)| (key.clone(), Some(value.clone())))).collect()
@@ -307,7 +304,7 @@ fn changes<K: Ord + Clone, V: PartialEq + Clone>(
 
 fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
-    let tasks: SortedSet<TaskId> = assigned.map(|task| task.id).collect();
+    let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();
     let drained = tasks.iter().copied().filter(|task| flush.drains.drained(*task).is_some()).collect();
     StaleAssignments {
         tasks,

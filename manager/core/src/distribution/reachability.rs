@@ -2,7 +2,8 @@
 //!
 //! Firewalls that were set up for Docker Swarm open TCP 2377 only on managers.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{NodeId, Timestamp};
 
 use crate::limits::{UNREACHABLE_PEER_MEMORY, UNREACHABLE_PEERS_BLOCKED};
@@ -11,9 +12,9 @@ use crate::limits::{UNREACHABLE_PEER_MEMORY, UNREACHABLE_PEERS_BLOCKED};
 #[derive(Debug, Default)]
 pub(super) struct Reachability {
     /// The nodes that could not be reached and have never served an image, each with the time at which that expires.
-    unreachable: SortedMap<NodeId, Timestamp>,
+    unreachable: BTreeMap<NodeId, Timestamp>,
     /// The nodes that have served an image.
-    reached: SortedSet<NodeId>,
+    reached: BTreeSet<NodeId>,
 }
 
 impl Reachability {

@@ -1,6 +1,7 @@
 //! What the leader knows about each node's images and about each image's nodes. The two views are kept consistent.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{
     HeldImage, ImageAnswer, ImageDigest, ImageGrant, ImagePlan, ImageRequest, ImageSource, NodeDescription, NodeId,
     Platform,
@@ -9,7 +10,7 @@ use shoal_proto::model::{
 use crate::SessionId;
 
 /// The nodes of format version 5 or later that have connected in this term and are not down.
-pub(super) type Nodes = SortedMap<NodeId, NodeImages>;
+pub(super) type Nodes = BTreeMap<NodeId, NodeImages>;
 
 /// One node's part in the distribution.
 #[derive(Debug, Default)]
@@ -22,12 +23,12 @@ pub(super) struct NodeImages {
     pub(super) name: String,
     pub(super) address: Option<String>,
     pub(super) platform: Platform,
-    pub(super) held: SortedMap<ImageDigest, HeldImage>,
-    pub(super) requests: SortedMap<ImageDigest, Request>,
+    pub(super) held: BTreeMap<ImageDigest, HeldImage>,
+    pub(super) requests: BTreeMap<ImageDigest, Request>,
     /// One for each upload in progress.
-    pub(super) grants: SortedSet<ImageGrant>,
+    pub(super) grants: BTreeSet<ImageGrant>,
     /// The images to keep, with their references.
-    pub(super) keep: SortedMap<ImageDigest, String>,
+    pub(super) keep: BTreeMap<ImageDigest, String>,
     sent: ImagePlan,
 }
 
@@ -93,17 +94,17 @@ impl NodeImages {
 /// The nodes and services that have to do with one image.
 #[derive(Debug, Default)]
 pub(super) struct Image {
-    pub(super) holders: SortedSet<NodeId>,
-    pub(super) requesters: SortedSet<NodeId>,
+    pub(super) holders: BTreeSet<NodeId>,
+    pub(super) requesters: BTreeSet<NodeId>,
     /// The services and revision entries that use the image or would roll back to it, each with its reference.
-    pub(super) services: SortedMap<crate::ObjectKey, String>,
-    pub(super) keepers: SortedSet<NodeId>,
+    pub(super) services: BTreeMap<crate::ObjectKey, String>,
+    pub(super) keepers: BTreeSet<NodeId>,
     /// The nodes that failed to fetch a spare copy. Others are tried first.
-    pub(super) failed_keepers: SortedSet<NodeId>,
+    pub(super) failed_keepers: BTreeSet<NodeId>,
     /// The failed downloads from the registry since a node last got the image.
     pub(super) registry_failures: u32,
     /// The granted transfers, as source and requester.
-    transfers: SortedSet<(NodeId, NodeId)>,
+    transfers: BTreeSet<(NodeId, NodeId)>,
 }
 
 impl Image {
@@ -193,10 +194,10 @@ impl Image {
     pub(super) fn set_keepers(
         &mut self,
         digest: ImageDigest,
-        keepers: SortedSet<NodeId>,
+        keepers: BTreeSet<NodeId>,
         nodes: &mut Nodes,
-    ) -> SortedSet<NodeId> {
-        let affected: SortedSet<_> = self.keepers.union(&keepers).copied().collect();
+    ) -> BTreeSet<NodeId> {
+        let affected: BTreeSet<_> = self.keepers.union(&keepers).copied().collect();
         for id in &affected {
             let Some(node) = nodes.get_mut(id) else { continue };
             match self.services.values().next() {
@@ -218,7 +219,7 @@ impl Image {
             Some(ImageSource::Peer(peer)) if self.holders.contains(&peer.node) => Some((peer.node, id)),
             _ => None,
         });
-        let transfers: SortedSet<(NodeId, NodeId)> = transfers.collect();
+        let transfers: BTreeSet<(NodeId, NodeId)> = transfers.collect();
         let mut changed = Vec::new();
         for &(source, node) in transfers.symmetric_difference(&self.transfers) {
             let Some(record) = nodes.get_mut(&source) else { continue };

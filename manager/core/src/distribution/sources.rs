@@ -4,7 +4,8 @@
 //! adds a source, so the transfers form a tree. Without a usable peer, one node per platform uses the registry and the
 //! others wait for it.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{ImageDigest, ImagePeer, ImageSource, NodeId, PEER_ATTEMPTS_MAX, Platform};
 
 use super::reachability::Reachability;
@@ -46,10 +47,10 @@ pub(super) fn choose(context: &SourceContext<'_>) -> Vec<(NodeId, ImageSource)> 
 struct Chooser<'a> {
     context: &'a SourceContext<'a>,
     /// The holders that can be sent grants, by their number of uploads.
-    online: SortedSet<(usize, NodeId)>,
+    online: BTreeSet<(usize, NodeId)>,
     /// The holders that have no session at the moment.
     away: Vec<NodeId>,
-    downloads: SortedMap<&'a Platform, RegistryDownloads>,
+    downloads: BTreeMap<&'a Platform, RegistryDownloads>,
     is_in_registry: bool,
     is_blocked: bool,
 }
@@ -63,7 +64,7 @@ struct RegistryDownloads {
 impl<'a> Chooser<'a> {
     fn new(context: &'a SourceContext<'a>) -> Self {
         let SourceContext { digest, image, nodes, tables, reachability, .. } = *context;
-        let mut online = SortedSet::new();
+        let mut online = BTreeSet::new();
         let mut away = Vec::new();
         for (id, node, _) in image.copies(digest, nodes).filter(|(_, node, _)| node.address.is_some()) {
             if node.has_reported {
@@ -74,7 +75,7 @@ impl<'a> Chooser<'a> {
         }
         let is_in_registry = image.is_in_registry(digest, nodes);
         let is_blocked = reachability.is_blocked(|node| is_manager(tables, node));
-        Self { context, online, away, downloads: SortedMap::new(), is_in_registry, is_blocked }
+        Self { context, online, away, downloads: BTreeMap::new(), is_in_registry, is_blocked }
     }
 
     fn choose(&mut self, id: NodeId, node: &'a NodeImages, request: &Request) -> Option<ImageSource> {

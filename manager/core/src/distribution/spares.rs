@@ -4,7 +4,8 @@
 //! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
 
-use shoal_collections::{IndirectSort, SortedSet};
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{ImageDigest, KEPT_IMAGES_MAX, NodeId};
 
 use super::records::{Image, NodeImages, Nodes};
@@ -17,7 +18,7 @@ use crate::volumes::protected::protections_of;
 /// The outcome for one image.
 #[derive(Debug, Default)]
 pub(super) struct Choice {
-    pub(super) keepers: SortedSet<NodeId>,
+    pub(super) keepers: BTreeSet<NodeId>,
     /// The image has too few copies so far.
     pub(super) is_short: bool,
     /// The number of nodes visited, apart from the holders.
@@ -63,7 +64,7 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
     let holders =
         image.copies(digest, nodes).map(|(id, node, _)| (id, node)).filter(|(id, node)| has_room(image, *id, node));
     let mut ranked: Vec<_> = holders.map(rank).collect();
-    ranked.indirect_sort();
+    ranked.sort();
     let is_short = ranked.len() < IMAGE_COPIES;
     if is_short {
         let can_fetch = |node: &NodeImages| {
@@ -72,7 +73,7 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
         let others = nodes.iter().map(|(id, node)| (*id, node)).filter(|(id, _)| !image.holders.contains(id));
         let mut others: Vec<_> =
             others.filter(|(id, node)| has_room(image, *id, node) && can_fetch(node)).map(rank).collect();
-        others.indirect_sort();
+        others.sort();
         ranked.extend(others);
     }
     let keepers = ranked.into_iter().take(IMAGE_COPIES).map(|(.., id)| id).collect();

@@ -1,8 +1,7 @@
 //! Simulates the loss of each failure domain in turn, each time starting from the current state.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     ControlError, ControlErrorKind, DomainSurvival, HostName, NodeId, ServiceId, ServiceLoss, ServiceMode, Stage,
     Survival, Task, TaskState,
@@ -88,7 +87,7 @@ impl FailureAnalysis {
     /// Builds the result.
     pub(crate) fn finish(self, members: &MembersView) -> Survival {
         let tables = self.sandbox.tables();
-        let quorum = Quorum::without(tables, members, &SortedSet::new());
+        let quorum = Quorum::without(tables, members, &BTreeSet::new());
         let unanalyzed = self.remaining.into_iter().map(|domain| domain.unanalyzed(tables, members));
         Survival {
             by: self.by,
@@ -105,13 +104,13 @@ impl FailureAnalysis {
         (cache, members): (&LeaderCache, &MembersView),
         budget: &mut Budget,
     ) -> DomainSurvival {
-        let lost: SortedSet<NodeId> = domain.hosts.iter().map(|host| host.node).collect();
+        let lost: BTreeSet<NodeId> = domain.hosts.iter().map(|host| host.node).collect();
         let tables = self.sandbox.tables();
         let quorum = Quorum::without(tables, members, &lost);
         let affected = lost.iter().flat_map(|node| tables.node_tasks(*node));
-        let affected: SortedSet<ServiceId> =
+        let affected: BTreeSet<ServiceId> =
             affected.filter(|task| is_live(task) && occupies(task)).map(|task| task.service).collect();
-        let before: SortedMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
+        let before: BTreeMap<ServiceId, u64> = affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
         let volumes = local_volumes_on(tables, &lost);
         let recoverable = recoverable_volumes(tables, &lost);
         lost.iter().for_each(|node| self.sandbox.lose(*node));
@@ -119,7 +118,7 @@ impl FailureAnalysis {
         self.sandbox.replace_lost(cache, budget);
         let mut losses: Vec<ServiceLoss> =
             before.into_iter().filter_map(|(id, before)| self.loss(id, before)).collect();
-        losses.indirect_sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
+        losses.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let omitted = losses.len().saturating_sub(LOSSES_MAX) as u64;
         losses.truncate(LOSSES_MAX);
         DomainSurvival {
@@ -158,7 +157,7 @@ impl FailureAnalysis {
 
 /// Returns how many of a service's tasks should still have a node after these nodes are lost. A global service has one
 /// per node, so it loses none unless that was its last node.
-fn expected(tables: &Tables, id: ServiceId, lost: &SortedSet<NodeId>) -> u64 {
+fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
     let Some(service) = tables.service(id).filter(|service| !service.spec.is_stopped()) else { return 0 };
     let is_lost = |task: &Task| task.node.is_some_and(|node| lost.contains(&node));
     let elsewhere = assigned_tasks(tables, id).filter(|task| !is_lost(task)).count() as u64;
@@ -181,13 +180,13 @@ fn assigned_tasks(tables: &Tables, id: ServiceId) -> impl Iterator<Item = &Task>
 
 /// Lists the data that services have only on these nodes, as `VOLUME of TASK` and `PATH of SERVICE`.
 #[must_use]
-pub fn local_volumes_on(tables: &Tables, lost: &SortedSet<NodeId>) -> Vec<String> {
+pub fn local_volumes_on(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
     let mut data = records::service_data_on(tables, lost);
     data.retain(|record| risk::recovery(tables, record, lost).is_none());
     [advice::volume_list(tables, &data), advice::path_list(tables, lost)].concat()
 }
 
-fn recoverable_volumes(tables: &Tables, lost: &SortedSet<NodeId>) -> Vec<String> {
+fn recoverable_volumes(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
     let mut lines = Vec::new();
     for record in records::service_data_on(tables, lost) {
         if let Some((_, writes)) = risk::recovery(tables, &record, lost) {
@@ -198,7 +197,7 @@ fn recoverable_volumes(tables: &Tables, lost: &SortedSet<NodeId>) -> Vec<String>
 }
 
 fn domains(tables: &Tables, by: &str) -> VecDeque<FailureDomain> {
-    let mut domains: SortedMap<(String, Option<NodeId>), Vec<HostName>> = SortedMap::new();
+    let mut domains: BTreeMap<(String, Option<NodeId>), Vec<HostName>> = BTreeMap::new();
     for node in tables.nodes() {
         let host = HostName { node: node.id, hostname: display_name(node) };
         // A node without the label is its own domain.

@@ -1,8 +1,8 @@
 //! Computes the result of `plan`: which tasks of each service start, move, stop or wait after a change.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     Availability, ControlError, ControlErrorKind, ControlRequest, Forecast, HostName, NodeId, NodeSpec, Rollback,
     Service, ServiceForecast, ServiceId, ServiceSpec, Task, TaskChange, TaskExplanation, TaskForecast, TaskId,
@@ -87,7 +87,7 @@ impl PlanRun {
         let forecasts =
             pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, (before, after)));
         let mut services: Vec<ServiceForecast> = forecasts.collect();
-        services.indirect_sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
+        services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let tables = self.sandbox.tables();
         left.retain(|record| tables.volume_record(record.id).is_none_or(|before| before.is_current));
         if !left.is_empty() {
@@ -115,7 +115,7 @@ impl PlanRun {
 struct ServiceSnapshot {
     service: Option<Arc<Service>>,
     desired: u64,
-    slots: SortedMap<Slot, SlotTask>,
+    slots: BTreeMap<Slot, SlotTask>,
     /// The number of unassigned tasks.
     unplaced: usize,
     waiting: Vec<TaskExplanation>,
@@ -154,7 +154,7 @@ impl ServiceSnapshot {
 fn find_nodes<'a>(
     tables: &Tables,
     references: impl Iterator<Item = &'a String>,
-) -> Result<SortedSet<NodeId>, ControlError> {
+) -> Result<BTreeSet<NodeId>, ControlError> {
     references.map(|reference| Ok(find_node(tables, reference)?.id)).collect()
 }
 
@@ -272,7 +272,7 @@ fn service_forecast(
 
 /// Returns the change for each affected slot, and the number of unchanged slots.
 fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForecast>, u64) {
-    let slots: SortedSet<Slot> = before.slots.keys().chain(after.slots.keys()).copied().collect();
+    let slots: BTreeSet<Slot> = before.slots.keys().chain(after.slots.keys()).copied().collect();
     let (mut changed, mut unchanged) = (Vec::new(), 0);
     for slot in slots {
         let (was, is) = (before.slots.get(&slot), after.slots.get(&slot));

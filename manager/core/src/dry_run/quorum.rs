@@ -1,6 +1,7 @@
 //! Computes the effect of losing managers on the Raft quorum.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::NodeId;
 
 use crate::reconcile::membership::MembersView;
@@ -17,7 +18,7 @@ pub(super) struct Quorum {
 
 impl Quorum {
     /// Counts the voters as if these nodes were lost.
-    pub(super) fn without(tables: &Tables, members: &MembersView, lost: &SortedSet<NodeId>) -> Self {
+    pub(super) fn without(tables: &Tables, members: &MembersView, lost: &BTreeSet<NodeId>) -> Self {
         let is_lost = |raft_id: &u64| {
             let holds = |node: &&NodeId| {
                 let manager = tables.node(**node).and_then(|node| node.manager.as_ref());

@@ -1,9 +1,9 @@
 //! A copy of the leader's state that is reconciled to completion with ideal workers and no further requests.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::dirty::Dirty;
@@ -35,15 +35,15 @@ pub(crate) struct Sandbox {
     cursor: AllocatorCursor,
     started_at: Timestamp,
     dirty: Dirty,
-    timers: SortedMap<ServiceId, Timestamp>,
+    timers: BTreeMap<ServiceId, Timestamp>,
     /// The tasks that a worker may still have to act on.
-    unsettled: SortedSet<TaskId>,
+    unsettled: BTreeSet<TaskId>,
     /// The tasks that were unsettled at the start.
-    initially_unsettled: SortedSet<TaskId>,
+    initially_unsettled: BTreeSet<TaskId>,
     /// The number of running tasks of each service at the start.
-    initially_running: SortedMap<ServiceId, u64>,
+    initially_running: BTreeMap<ServiceId, u64>,
     /// The services that have changed, or whose tasks have.
-    touched: SortedMap<ServiceId, RunningCounts>,
+    touched: BTreeMap<ServiceId, RunningCounts>,
 }
 
 /// A service's number of running tasks: at the start, now, and at its lowest.
@@ -130,18 +130,18 @@ impl Sandbox {
     /// Creates a sandbox from the current state.
     pub(crate) fn new(init: SandboxInit<'_>) -> Self {
         let unsettled = init.tables.tasks().filter(|task| next_worker_state(init.tables, task).is_some());
-        let unsettled: SortedSet<TaskId> = unsettled.map(|task| task.id).collect();
+        let unsettled: BTreeSet<TaskId> = unsettled.map(|task| task.id).collect();
         Self {
             pending_state: PendingState::new(init.tables.clone(), init.next, init.now),
             random: init.random,
             cursor: init.cursor,
             started_at: init.now,
             dirty: Dirty::default(),
-            timers: SortedMap::new(),
+            timers: BTreeMap::new(),
             unsettled: unsettled.clone(),
             initially_unsettled: unsettled,
             initially_running: running(init.tables),
-            touched: SortedMap::new(),
+            touched: BTreeMap::new(),
         }
     }
 
@@ -156,7 +156,7 @@ impl Sandbox {
     }
 
     /// Returns the services that have changed.
-    pub(super) fn touched(&self) -> &SortedMap<ServiceId, RunningCounts> {
+    pub(super) fn touched(&self) -> &BTreeMap<ServiceId, RunningCounts> {
         &self.touched
     }
 
@@ -256,7 +256,7 @@ impl Sandbox {
     fn work(&self) -> u64 {
         let tables = self.tables();
         let orchestrated: usize = self.dirty.services.iter().map(|id| slots_to_examine(tables, *id)).sum();
-        let waiting: SortedSet<ServiceId> = tables.unplaced_tasks().map(|task| task.service).collect();
+        let waiting: BTreeSet<ServiceId> = tables.unplaced_tasks().map(|task| task.service).collect();
         let scheduling = if self.dirty.schedule { tables.nodes().count() * (1 + waiting.len()) } else { 0 };
         (orchestrated * SLOT_RECONCILERS + scheduling + self.dirty.slots.len() + 1) as u64
     }
@@ -335,8 +335,8 @@ fn next_worker_state(tables: &Tables, task: &Task) -> Option<TaskState> {
     (state < wanted).then_some(wanted)
 }
 
-fn running(tables: &Tables) -> SortedMap<ServiceId, u64> {
-    let mut counts = SortedMap::new();
+fn running(tables: &Tables) -> BTreeMap<ServiceId, u64> {
+    let mut counts = BTreeMap::new();
     for task in tables.tasks().filter(|task| runs(tables, task)) {
         *counts.entry(task.service).or_default() += 1;
     }

@@ -1,8 +1,8 @@
 //! Explains the tasks of a service that are not running.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Id, NodeFilterResult, NodeId, Service, ServiceExplanation, ServiceMode, ServiceStatus, Task, TaskId, TaskState,
     Timestamp, UpdateState, Version,
@@ -26,7 +26,7 @@ use crate::volumes::advice;
 #[must_use]
 pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExplanation {
     let counts = status(tables, service);
-    let mut groups: SortedMap<GroupKey<'_>, Vec<&Arc<Task>>> = SortedMap::new();
+    let mut groups: BTreeMap<GroupKey<'_>, Vec<&Arc<Task>>> = BTreeMap::new();
     let mut order = Vec::new();
     for (_, tasks) in tables.service_slots(service.id) {
         if let Some(candidate) = task_to_explain(tables, service, &tasks) {
@@ -232,7 +232,7 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
     };
     // If both a task on an unreachable node and its replacement completed, the slot counts once.
     let is_done = |task: &&Arc<Task>| current(task) && task.status.state == TaskState::Complete;
-    let done: SortedSet<Slot> =
+    let done: BTreeSet<Slot> =
         tasks().filter(|_| service.spec.mode.is_job()).filter(is_done).map(|task| Slot::of(task)).collect();
     ServiceStatus {
         running: count(&|task| task.status.effective_state() == TaskState::Running && !is_lost(task)),

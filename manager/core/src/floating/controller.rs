@@ -3,9 +3,9 @@
 //! A holder keeps its address for as long as it serves, and also if no other node can take it. If it still runs when
 //! the address moves, it hands the address over.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, Cidr, FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus,
@@ -38,13 +38,13 @@ pub(crate) struct Controller {
     /// Something that the decisions depend on has changed.
     pub(crate) is_due: bool,
     /// The nodes that are handing an address over, or that have one which another node will take.
-    pub(crate) leaving: SortedSet<NodeId>,
+    pub(crate) leaving: BTreeSet<NodeId>,
     /// An address waits for a node to become current, or for time to pass.
     is_waiting: bool,
     /// This and `errors` outlast a node's session, so that a restart of its daemon changes nothing.
-    without_proxy: SortedSet<NodeId>,
-    errors: SortedMap<NodeId, String>,
-    failed_at: SortedMap<NodeId, Timestamp>,
+    without_proxy: BTreeSet<NodeId>,
+    errors: BTreeMap<NodeId, String>,
+    failed_at: BTreeMap<NodeId, Timestamp>,
     pub(crate) command: Runs<FloatingCommand>,
     pub(crate) records: Runs<AddressRecords>,
 }
@@ -54,11 +54,11 @@ impl Controller {
         Self {
             leader,
             is_due: true,
-            leaving: SortedSet::new(),
+            leaving: BTreeSet::new(),
             is_waiting: false,
-            without_proxy: SortedSet::new(),
-            errors: SortedMap::new(),
-            failed_at: SortedMap::new(),
+            without_proxy: BTreeSet::new(),
+            errors: BTreeMap::new(),
+            failed_at: BTreeMap::new(),
             command: Runs::new(now),
             records: Runs::new(now),
         }
@@ -109,7 +109,7 @@ impl Controller {
             return steps;
         }
         let serving = self.serving(tables, contact);
-        let mut holders: SortedMap<IpAddr, NodeId> =
+        let mut holders: BTreeMap<IpAddr, NodeId> =
             tables.floating_addresses().filter(|it| is_valid(it)).map(|it| (it.address, it.holder)).collect();
         for &address in &settings.addresses {
             let holder = holders.get(&address).copied();

@@ -2,9 +2,9 @@
 //!
 //! A family without any address is left as it is, because stale records may still work, and none cannot.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{FloatingNode, Labels};
 use shoal_syntax::label::{self, LabelError, PUBLIC_ADDRESS};
 
@@ -16,7 +16,7 @@ use crate::store::Tables;
 
 /// Returns `None` if no serving node has a public address.
 pub(super) fn wanted(tables: &Tables, hosts: &[&str], serving: &[FloatingNode]) -> Option<AddressRecords> {
-    let all: SortedSet<IpAddr> = serving.iter().flat_map(|node| public_addresses(tables, node)).collect();
+    let all: BTreeSet<IpAddr> = serving.iter().flat_map(|node| public_addresses(tables, node)).collect();
     let ipv4 = all.iter().filter(|address| address.is_ipv4()).take(PUBLISHED_ADDRESSES_MAX);
     let ipv6 = all.iter().filter(|address| address.is_ipv6()).take(PUBLISHED_ADDRESSES_MAX);
     let addresses: Vec<IpAddr> = ipv4.chain(ipv6).copied().collect();

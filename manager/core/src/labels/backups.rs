@@ -129,7 +129,7 @@ fn location(text: &str) -> Result<String, LabelError> {
 
 fn retention(labels: &Labels) -> Result<Vec<String>, LabelError> {
     let count = |text: &str| text.trim().parse::<u16>().ok().filter(|count| *count > 0);
-    let mut rules = shoal_collections::SortedMap::new();
+    let mut rules = std::collections::BTreeMap::new();
     for part in label::entries(labels, BACKUP_KEEP) {
         let rule = match part.split_once('=') {
             Some((period @ ("last" | "hourly" | "daily" | "weekly" | "monthly" | "yearly"), number)) => {

@@ -2,11 +2,11 @@
 //!
 //! The variables in that secret have the names that lego and Traefik use. Errors never quote their values.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Labels, Sensitive, SensitiveBytes};
 use shoal_syntax::label::{self, DNS_PROVIDERS, DNS_PUBLISH};
 
@@ -104,7 +104,7 @@ impl Provider {
 }
 
 /// The variables that have not been used yet.
-struct Variables(SortedMap<String, Sensitive>);
+struct Variables(BTreeMap<String, Sensitive>);
 
 impl Variables {
     fn take(&mut self, name: &str) -> Option<String> {

@@ -1,17 +1,18 @@
 //! Parses a secret with credentials as `NAME=VALUE` lines. Errors never quote a value, or a line that may be a password.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::Sensitive;
 
 use crate::limits::CREDENTIALS_BYTES;
 
 /// `allowed` has the names, separated by spaces. `fix` is the advice for any other.
-pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<SortedMap<String, Sensitive>, String> {
+pub(crate) fn parse(data: &[u8], allowed: &str, fix: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     if data.len() > CREDENTIALS_BYTES {
         return Err("it can have at most 16 KiB".to_owned());
     }
     let text = shoal_syntax::text::decode(data).map_err(|error| error.to_string())?;
-    let mut variables = SortedMap::new();
+    let mut variables = BTreeMap::new();
     for (line, number) in text.lines().map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;

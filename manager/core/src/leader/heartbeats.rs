@@ -4,9 +4,9 @@
 //! also find a new leader and process their full assignments. When a thousand do so at once, the slowest are not marked
 //! down as long as others keep arriving.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 
 use crate::limits::{LISTENING_GAP_MAX, NEW_LEADER_GRACE, NEW_LEADER_GRACE_MAX};
@@ -15,18 +15,18 @@ use crate::limits::{LISTENING_GAP_MAX, NEW_LEADER_GRACE, NEW_LEADER_GRACE_MAX};
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     listened: Duration,
-    deadlines: SortedMap<NodeId, Deadline>,
+    deadlines: BTreeMap<NodeId, Deadline>,
     /// The nodes that are still connecting to this leader. They are not overdue before `arriving_until`, which each
     /// arrival extends.
-    awaited: SortedSet<NodeId>,
+    awaited: BTreeSet<NodeId>,
     arriving_until: Duration,
     /// The nodes that have connected to this leader.
-    connected: SortedSet<NodeId>,
+    connected: BTreeSet<NodeId>,
     /// The nodes whose kernel has answered in place of their daemon since their last heartbeat. This outlasts the
     /// peers' reports, because a restarted daemon answers probes before it has a session.
-    daemon_away: SortedSet<NodeId>,
+    daemon_away: BTreeSet<NodeId>,
     /// Until when a daemon that has returned counts as still starting.
-    starting_until: SortedMap<NodeId, Duration>,
+    starting_until: BTreeMap<NodeId, Duration>,
     /// The leader's own node, until its worker has connected. The daemon is then too busy starting to serve others.
     unconnected_leader: Option<NodeId>,
 }

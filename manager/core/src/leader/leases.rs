@@ -4,7 +4,8 @@
 //! This module tracks the latest possible expiry of each lease. When a node's heartbeats time out, that time is written to the
 //! store.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{LEASE_EXPIRY, NodeId, NodeState, Timestamp};
 
 use super::LeaderState;
@@ -14,14 +15,14 @@ use crate::{Output, SessionId};
 /// The leader's view of all leases.
 #[derive(Debug)]
 pub(super) struct Leases {
-    until: SortedMap<NodeId, Timestamp>,
+    until: BTreeMap<NodeId, Timestamp>,
     /// The time by which all leases granted by previous leaders have expired.
     inherited: Timestamp,
 }
 
 impl Leases {
     pub(super) fn new(now: Timestamp) -> Self {
-        Self { until: SortedMap::new(), inherited: now + LEASE_EXPIRY }
+        Self { until: BTreeMap::new(), inherited: now + LEASE_EXPIRY }
     }
 
     /// Returns until when a task may run on the node under its lease.

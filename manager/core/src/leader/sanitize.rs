@@ -2,7 +2,8 @@
 //!
 //! A worker may be buggy or malicious. The limits are high enough that a correct worker's reports are never changed.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, HealthReport, NodeDescription, NodeId, PathFaults, ResourceReservations, Task,
     TaskStatus, Timestamp, Workload,
@@ -37,7 +38,7 @@ pub(super) fn bound_status(reported: &mut TaskStatus, task: &Task) {
 
 /// Drops faults about unknown nodes, and limits the list of ports.
 pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
-    let known = |hosts: SortedSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
+    let known = |hosts: BTreeSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
     let PathFaults {
         unreachable,
         daemon_away,
@@ -90,7 +91,7 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
 
 /// Limits a node's standalone attachments by count and by the total size of their names.
 pub(super) fn attachments(
-    reported: SortedMap<AttachmentId, AttachmentSpec>,
+    reported: BTreeMap<AttachmentId, AttachmentSpec>,
 ) -> impl Iterator<Item = (AttachmentId, AttachmentSpec)> {
     let mut bytes_left = ATTACHMENT_BYTES_PER_NODE;
     let named = reported.into_iter().map(|(id, mut request)| {

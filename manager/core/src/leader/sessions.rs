@@ -1,8 +1,8 @@
 //! Handles worker sessions and the reports that arrive on them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AttachmentAllocation, AttachmentId, AttachmentSpec, ImageReport, LoadReport, NodeDescription, NodeId, NodePressure,
     NodeState, PathFaults, PublicationState, ReleasedVolumes, Revision, StandaloneAttachment, Task, TaskId, TaskReason,
@@ -71,7 +71,7 @@ impl LeaderState {
         node: NodeId,
         session: SessionId,
         revision: Revision,
-        mut open_requests: SortedSet<TaskId>,
+        mut open_requests: BTreeSet<TaskId>,
     ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
@@ -183,7 +183,7 @@ impl LeaderState {
         &mut self,
         node: NodeId,
         session: SessionId,
-        requests: SortedMap<AttachmentId, AttachmentSpec>,
+        requests: BTreeMap<AttachmentId, AttachmentSpec>,
     ) -> Option<Output> {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {

@@ -4,7 +4,8 @@
 //! takes small steps and pauses after each for several times as long as the step took. No request waits long behind it,
 //! its share of the managers is bounded, and it is never starved.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{ServiceId, Timestamp};
 
 use crate::limits::{
@@ -15,7 +16,7 @@ use crate::limits::{
 /// The services that were recently expensive to reconcile.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    heavy: SortedMap<ServiceId, HeavyService>,
+    heavy: BTreeMap<ServiceId, HeavyService>,
 }
 
 #[derive(Debug, Default)]

@@ -4,9 +4,9 @@
 //! worker compared against the assignments that it was sent. The results also carry per-task traffic counters, which
 //! serve requests for one service's endpoints.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     ControlReply, HostState, HostVerification, Node, NodeId, NodeState, ServiceId, TaskId, TaskTraffic, Timestamp,
     Verification,
@@ -26,8 +26,8 @@ pub(super) struct PendingVerification {
     deadline: Timestamp,
     /// The service whose endpoints were requested, or `None` to verify all nodes.
     service: Option<ServiceId>,
-    found: SortedMap<NodeId, HostState>,
-    traffic: SortedMap<TaskId, TaskTraffic>,
+    found: BTreeMap<NodeId, HostState>,
+    traffic: BTreeMap<TaskId, TaskTraffic>,
 }
 
 impl LeaderState {
@@ -35,7 +35,7 @@ impl LeaderState {
     pub(super) fn verify(&mut self, id: RequestId, service: Option<ServiceId>) {
         let hosts = service.map(|service| hosts_of(self.pending_state.tables(), service));
         let number = self.dispatcher.verify(|node| hosts.as_ref().is_none_or(|hosts| hosts.contains(&node)));
-        let (deadline, found, traffic) = (self.now + VERIFICATION_MAX, SortedMap::new(), SortedMap::new());
+        let (deadline, found, traffic) = (self.now + VERIFICATION_MAX, BTreeMap::new(), BTreeMap::new());
         self.verifications.push(PendingVerification { id, number, deadline, service, found, traffic });
     }
 
@@ -118,7 +118,7 @@ impl PendingVerification {
 }
 
 /// Returns the nodes that have tasks of a service.
-fn hosts_of(tables: &Tables, service: ServiceId) -> SortedSet<NodeId> {
+fn hosts_of(tables: &Tables, service: ServiceId) -> BTreeSet<NodeId> {
     tables.service_tasks(service).filter(|task| is_placed(task)).filter_map(|task| task.node).collect()
 }
 

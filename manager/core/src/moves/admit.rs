@@ -1,8 +1,8 @@
 //! Validation of new moves. The nodes check what only they know, such as free space, before anything is stopped.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, ControlErrorKind, Id, Move, MovePhase, MoveSubject, Node, NodeId, NodeState, ONE_OFF_OF, Service,
@@ -82,7 +82,7 @@ pub(crate) fn admit_task_move(
 pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<AdmittedMove>, ControlError> {
     let mut targets = MoveTargets::new(tables);
     let mut admitted = admit_drained_groups(tables, source, &mut targets)?;
-    let mut leaving: SortedSet<String> = admitted.iter().flat_map(|group| group.subject.volumes()).cloned().collect();
+    let mut leaving: BTreeSet<String> = admitted.iter().flat_map(|group| group.subject.volumes()).cloned().collect();
     let mut data = records::on_node(tables, source.id);
     data.retain(|record| record.is_current && record.is_written);
     // A copy that a service shares with a removed one moves for the former.
@@ -129,7 +129,7 @@ fn admit_drained_groups(
     let mut names: Vec<&String> = tables.node_homes(source.id).map(|home| &home.service).collect();
     // A volume that a service shares with a removed one moves for the former.
     names.sort_by_cached_key(|name| (tables.service_named(name).is_none(), *name));
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     for name in names {
         let mut moves = tables.moves().filter(|other| other.source == source.id && other.phase < MovePhase::Committed);
         if seen.contains(name) || moves.any(|other| other.subject.has_member(name)) {

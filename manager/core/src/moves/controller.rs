@@ -6,10 +6,10 @@
 //!
 //! Reports are leader memory. The nodes repeat them to each new leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_proto::model::{Availability, Move, MovePhase, NodeId, NodeState, Task, TaskReason, TaskState, Timestamp};
 
 use super::slot;
@@ -56,7 +56,7 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedMoves, record: &Move, no
 /// Plans the deletion of the oldest finished moves.
 pub(crate) fn decide_history(tables: &Tables) -> Plan {
     let mut closed: Vec<&Arc<Move>> = tables.moves().filter(|record| !is_open(record)).collect();
-    closed.indirect_sort_by_key(|record| record.meta.updated_at);
+    closed.sort_by_key(|record| record.meta.updated_at);
     closed.truncate(closed.len().saturating_sub(FINISHED_MOVES_KEPT));
     Plan { steps: closed.iter().map(|record| Step::DeleteMove { id: record.id }).collect(), wake: None }
 }
@@ -227,7 +227,7 @@ impl<'a> MoveChange<'a> {
         let (misplaced, others): (Vec<&Arc<Task>>, Vec<&Arc<Task>>) =
             live.partition(|task| task.node.is_some() && task.node != allowed);
         let run = |task: &Task| (task.service, task.slot, task.job_iteration);
-        let mut served: SortedSet<_> = others.into_iter().map(|task| run(task)).collect();
+        let mut served: BTreeSet<_> = others.into_iter().map(|task| run(task)).collect();
         for task in misplaced {
             self.steps.push(Step::SetDesired { task: task.id, state: TaskState::Shutdown });
             self.next.stopped.push(task.id);

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use shoal_collections::IndirectSort;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, Confinement, ControlError, ControlErrorKind, ControlReply, Meta, Move, MoveId, MovePhase,
@@ -128,7 +127,7 @@ pub(crate) fn cancel(
 /// Returns all moves, oldest first.
 pub(crate) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
     let mut views: Vec<MoveView> = tables.moves().map(|record| view(tables, reports, record)).collect();
-    views.indirect_sort_by_key(|view| view.object.meta.created_at);
+    views.sort_by_key(|view| view.object.meta.created_at);
     views
 }
 

@@ -2,9 +2,9 @@
 //!
 //! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Move, MoveSubject, Node, Task, VolumeRecord, WaitForVolumes};
 use shoal_syntax::label::{HOME_PATHS_ON, SNAPSHOT_BINDS, STANDBY};
@@ -55,7 +55,7 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
             ));
         }
     }
-    let mut volumes = SortedSet::new();
+    let mut volumes = BTreeSet::new();
     for record in records::on_node(tables, source.id).iter().filter(|record| record.is_current) {
         let is_mounted = slots.next.iter().any(|next| is_mounted(tables, next, record));
         // A volume that the members no longer mount stays with a service that does.
@@ -88,7 +88,7 @@ fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<S
             "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned()
         );
     }
-    let mut volumes = SortedSet::new();
+    let mut volumes = BTreeSet::new();
     let mut obstacle = format!("it has no volume on {}", display_name(source));
     for record in records::of_slot(tables, next).iter().filter(|record| record.is_current && record.node == source.id) {
         let name = &record.name;

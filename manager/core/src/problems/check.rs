@@ -1,8 +1,8 @@
 //! What the rules work with: subjects, observations and findings, and each rule's severity and delay.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AlertChannelId, FloatingStatus, HealthReport, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId, Severity,
@@ -98,12 +98,12 @@ fn defaults(rule: Rule) -> (Severity, u64) {
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     /// The last report of each open session.
-    pub(super) reports: SortedMap<NodeId, HealthReport>,
+    pub(super) reports: BTreeMap<NodeId, HealthReport>,
     pub(super) voters: usize,
     /// Since when each voter has been unreachable.
-    pub(super) unreachable: SortedMap<NodeId, Timestamp>,
+    pub(super) unreachable: BTreeMap<NodeId, Timestamp>,
     /// The services that would lack tasks after the loss of a node, with that node's name. `None` until it is analyzed.
-    pub(super) fragile: Option<SortedMap<ServiceId, String>>,
+    pub(super) fragile: Option<BTreeMap<ServiceId, String>>,
     /// Releases that failed earlier are from before the upgrade to format version 14.
     pub(super) recording_since: Timestamp,
     pub(super) floating: FloatingStatus,

@@ -1,7 +1,8 @@
 //! Chooses the subjects to evaluate: those that a change or a report concerns, and in a slow pass those that depend on
 //! time. It evaluates them in batches, and writes only between batches, so that causes and effects are seen together.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, Announced, ControlError, ControlReply, ControlRequest, FloatingStatus, HealthReport, Node, NodeId,
@@ -24,11 +25,11 @@ use crate::versions::can_store;
 pub(crate) struct Controller {
     observed: Observations,
     tracker: Tracker,
-    dirty: SortedSet<Subject>,
+    dirty: BTreeSet<Subject>,
     /// The subjects of the next slow pass, besides those that have a problem.
-    timed: SortedSet<Subject>,
+    timed: BTreeSet<Subject>,
     /// The rest of the batch in progress, and the work that it has taken.
-    batch: SortedSet<Subject>,
+    batch: BTreeSet<Subject>,
     work: usize,
     batch_at: Timestamp,
     slow_pass_at: Timestamp,
@@ -40,7 +41,7 @@ pub(crate) struct Controller {
 impl Controller {
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
         let recording_since = tables.problem_records().map(|record| record.meta.created_at).fold(now, Ord::min);
-        let mut dirty: SortedSet<Subject> = [Subject::Swarm].into();
+        let mut dirty: BTreeSet<Subject> = [Subject::Swarm].into();
         dirty.extend(tables.nodes().map(|node| Subject::Node(node.id)));
         dirty.extend(tables.services().map(|service| Subject::Service(service.id)));
         dirty.extend(tables.routed_hosts().map(|host| Subject::Route(host.clone())));
@@ -54,8 +55,8 @@ impl Controller {
             observed: Observations { recording_since, ..Observations::default() },
             tracker: Tracker::new(tables, now),
             dirty,
-            timed: SortedSet::new(),
-            batch: SortedSet::new(),
+            timed: BTreeSet::new(),
+            batch: BTreeSet::new(),
             work: 0,
             batch_at: now,
             slow_pass_at: now,
@@ -143,7 +144,7 @@ impl Controller {
 
     /// Takes the result of the simulated loss of each node. `None` says that the swarm is not analyzed.
     pub(crate) fn on_survival(&mut self, survival: Option<Survival>) {
-        let mut fragile: SortedMap<ServiceId, String> = SortedMap::new();
+        let mut fragile: BTreeMap<ServiceId, String> = BTreeMap::new();
         for domain in survival.iter().flat_map(|survival| &survival.domains) {
             fragile.extend(domain.losses.iter().map(|loss| (loss.service, domain.name.clone())));
         }

@@ -1,7 +1,8 @@
 //! The rules for a service. Those of its availability run in the order of how much they tell, and the first finding
 //! counts.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
     HealthReport, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, Severity, Stage, Task,
     TaskState, UpdateState, Workload,
@@ -34,7 +35,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     }
     check.work += tables.service_task_count(id);
     let name = &service.spec.name;
-    let nodes: SortedSet<NodeId> = tables.service_tasks(id).filter_map(|task| task.node).collect();
+    let nodes: BTreeSet<NodeId> = tables.service_tasks(id).filter_map(|task| task.node).collect();
     let mut reports = Vec::new();
     for node in nodes {
         let rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };

@@ -1,6 +1,7 @@
 //! The rules for the swarm as a whole, and for its channels.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{AlertChannelId, NodeId, Problem, ProblemSubject, Rule, Severity, SubjectKind, Timestamp};
 use shoal_syntax::human::counted;
 
@@ -47,7 +48,7 @@ pub(super) fn check(check: &mut Check<'_>) {
         let title = "The swarm's root certificate expires in less than 30 days";
         check.add(Rule::RootCertificateExpiring, title, &cause, "Run `shoal swarm ca --rotate`.");
     }
-    let mut versions: SortedSet<String> = tables.nodes().map(|node| node.description.engine_version.clone()).collect();
+    let mut versions: BTreeSet<String> = tables.nodes().map(|node| node.description.engine_version.clone()).collect();
     versions.remove("");
     if versions.len() > 1 {
         let cause = format!("They run {}.", name_list(versions.into_iter().collect()));

@@ -2,9 +2,9 @@
 //!
 //! A cause is written before its effects. A new leader starts from the open records, as if their conditions still held.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{
     Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Severity, Timestamp,
 };
@@ -39,7 +39,7 @@ struct Written {
 
 #[derive(Debug)]
 pub(super) struct Tracker {
-    entries: SortedMap<Key, Entry>,
+    entries: BTreeMap<Key, Entry>,
     elected_at: Timestamp,
 }
 
@@ -48,8 +48,8 @@ impl Tracker {
         let open = tables.problem_records().filter(|record| record.end.is_none());
         let keyed = open.filter_map(|it| Some(((Subject::of(&it.problem.subject)?, family(it.problem.rule)), it)));
         let keyed: Vec<_> = keyed.collect();
-        let keys: SortedMap<String, &Key> = keyed.iter().map(|(key, record)| (record.problem.key(), key)).collect();
-        let mut entries = SortedMap::new();
+        let keys: BTreeMap<String, &Key> = keyed.iter().map(|(key, record)| (record.problem.key(), key)).collect();
+        let mut entries = BTreeMap::new();
         for (key, record) in &keyed {
             let problem = record.problem.clone();
             let cause = problem.caused_by.as_ref().and_then(|cause| Some(Key::clone(keys.get(cause)?)));
@@ -127,7 +127,7 @@ impl Tracker {
         let mut steps = Vec::new();
         let has_taken_over = now.since(self.elected_at) >= PROBLEM_TAKEOVER;
         let lasting = self.entries.values().filter(|entry| entry.cleared.is_none());
-        let explaining: SortedSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
+        let explaining: BTreeSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
         let mut open = self.entries.values().filter(|entry| entry.written.is_some()).count();
         // The causes are back in the map when it is the turn of their effects.
         for (key, mut entry) in std::mem::take(&mut self.entries) {
@@ -240,7 +240,7 @@ pub(super) fn record(
 /// Deletes the ended records that are too old or too many. The limit is doubled for undelivered ones.
 pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
     let mut ended: Vec<_> = tables.problem_records().filter_map(|record| Some((record.end?.at, record))).collect();
-    ended.indirect_sort_by(|left, right| right.0.cmp(&left.0));
+    ended.sort_by(|left, right| right.0.cmp(&left.0));
     let mut releases = 0;
     let mut others = 0;
     let mut steps = Vec::new();

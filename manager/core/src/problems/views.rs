@@ -1,8 +1,8 @@
 //! Lists problems for one reader, with each effect folded into its cause if the reader may see that.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::{Problem, ProblemState, ProblemView, SubjectKind, Timestamp};
 use shoal_syntax::access::{Right, Rights};
 
@@ -41,7 +41,7 @@ pub(super) fn list(
             views.push(ProblemView { problem, state, end: record.end, affected: Vec::new(), silenced_until: None });
         }
     }
-    views.indirect_sort_by_key(|ProblemView { problem, state, end, .. }| {
+    views.sort_by_key(|ProblemView { problem, state, end, .. }| {
         (end.map(|end| Reverse(end.at)), *state == ProblemState::Recovering, Reverse(problem.severity), problem.since)
     });
     views
@@ -50,7 +50,7 @@ pub(super) fn list(
 /// Removes what the reader may not see, and moves each effect's subject to its first cause.
 pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<ProblemView> {
     views.retain(|view| rights.is_none_or(|rights| rights.has(Right::View, view.problem.subject.stack.as_deref())));
-    let mut by_key: SortedMap<String, Vec<usize>> = SortedMap::new();
+    let mut by_key: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (index, view) in views.iter().enumerate() {
         by_key.entry(view.problem.key()).or_default().push(index);
     }
@@ -75,7 +75,7 @@ pub(super) fn fold(mut views: Vec<ProblemView>, rights: Option<&Rights>) -> Vec<
     let mut folded: Vec<_> =
         views.into_iter().zip(roots).filter(|(_, root)| root.is_none()).map(|(view, _)| view).collect();
     for view in &mut folded {
-        view.affected.indirect_sort_by(|left, right| (&left.name, left).cmp(&(&right.name, right)));
+        view.affected.sort_by(|left, right| (&left.name, left).cmp(&(&right.name, right)));
         view.affected.dedup();
         view.affected.retain(|subject| *subject != view.problem.subject && subject.kind != SubjectKind::Swarm);
     }

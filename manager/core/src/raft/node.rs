@@ -6,7 +6,6 @@ use raft::eraftpb::{
     ConfChange, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot,
 };
 use raft::{RawNode, Ready, SnapshotStatus, StateRole};
-use shoal_collections::IndirectSort;
 
 use super::effect::{Committed, Effect};
 use super::log::{MemoryLog, decode, log_entry};
@@ -487,6 +486,6 @@ impl RaftNode {
 
 fn sorted(ids: &[u64]) -> Vec<u64> {
     let mut ids = ids.to_vec();
-    ids.indirect_sort();
+    ids.sort();
     ids
 }

@@ -8,9 +8,10 @@ mod attachments;
 mod pool;
 mod static_ips;
 
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{Entry, SortedMap, SortedSet};
 use shoal_proto::model::{
     Endpoint, EndpointMode, Network, NetworkAttachment, NetworkAttachmentSpec, NetworkDriver, NetworkId, PortConfig,
     PortProtocol, PublishMode, Service, ServiceId, Task, TaskReason, TaskSpec, VirtualIp,
@@ -59,7 +60,7 @@ pub fn decide_service(tables: &Tables, service: &Service, cursor: &mut Allocator
 
 /// Returns the requested ports with dynamic ones allocated, or `None` if any is unavailable.
 fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<PortConfig>> {
-    let mut taken: SortedSet<(PortProtocol, u16)> = SortedSet::new();
+    let mut taken: BTreeSet<(PortProtocol, u16)> = BTreeSet::new();
     let explicit = service.spec.endpoint.ports.iter().filter(|port| port.published_port != 0);
     taken.extend(explicit.map(|port| (port.protocol, port.published_port)));
     // A rollback may request a port that another service has taken in the meantime.
@@ -158,7 +159,7 @@ fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Optio
 fn free_port(
     tables: &Tables,
     service: ServiceId,
-    (protocol, taken): (PortProtocol, &SortedSet<(PortProtocol, u16)>),
+    (protocol, taken): (PortProtocol, &BTreeSet<(PortProtocol, u16)>),
     cursor: &mut AllocatorCursor,
 ) -> Option<u16> {
     let after = cursor.ports.get(&protocol).map_or(*DYNAMIC_PORTS.start(), |last| last + 1);
@@ -195,7 +196,7 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
     let mut plan = Plan::default();
     let mut pools = Pools::new(tables);
     // If allocation fails for one task, it fails for every task with the same spec.
-    let mut errors = SortedMap::new();
+    let mut errors = BTreeMap::new();
     for task in tables.new_tasks().filter(|task| crate::predicates::is_live(task)) {
         if plan.is_full() {
             break;

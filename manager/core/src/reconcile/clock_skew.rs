@@ -5,7 +5,8 @@
 //! so every clock is compared with the median. The stored offset changes only in steps (hysteresis), so that neither
 //! the message nor its figure flaps.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{NodeId, NodeState};
 
 use crate::limits::{CLOCK_SKEW_REPORTED_MS, CLOCK_SKEW_STEP_MS};
@@ -14,7 +15,7 @@ use crate::store::Tables;
 /// Each node's clock offset from the leader, in milliseconds. Nodes that agree with the leader have no entry.
 #[derive(Debug, Default)]
 pub struct ClockOffsets {
-    ahead_ms: SortedMap<NodeId, i64>,
+    ahead_ms: BTreeMap<NodeId, i64>,
 }
 
 impl ClockOffsets {
@@ -32,9 +33,9 @@ impl ClockOffsets {
 
     /// Returns a status message for each ready node whose clock is skewed.
     #[must_use]
-    pub fn status_messages(&self, tables: &Tables) -> SortedMap<NodeId, String> {
+    pub fn status_messages(&self, tables: &Tables) -> BTreeMap<NodeId, String> {
         if self.ahead_ms.is_empty() {
-            return SortedMap::new();
+            return BTreeMap::new();
         }
         let ready = tables.nodes().filter(|node| node.status.state == NodeState::Ready).map(|node| node.id);
         let clocks: Vec<(NodeId, i64)> =

@@ -3,9 +3,9 @@
 //! While such a release runs, the rolling update leaves these exits to the restart policy, and the release judges them
 //! with [`is_fatal`]. Everything is derived from the tasks, so a new leader reaches the same verdict.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     FailureAction, RestartCondition, RevisionEntry, Service, StackRevision, Task, TaskState, Timestamp,
@@ -87,7 +87,7 @@ fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
 /// Returns whether `joiner` runs in a namespace of `owner`, directly or not. It then starts again with each of its exits.
 fn joins(tables: &Tables, joiner: &Service, owner: &Service) -> bool {
     let mut open: Vec<&str> = namespace_owners(&joiner.spec.task).collect();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     while let Some(name) = open.pop() {
         if seen.insert(name) {
             open.extend(tables.service_named(name).into_iter().flat_map(|next| namespace_owners(&next.spec.task)));

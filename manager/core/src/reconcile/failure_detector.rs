@@ -5,7 +5,8 @@
 //! most of its peers is probably cut off itself. A false positive is cheap: connections go elsewhere for a while, and a
 //! service whose nodes are all suspected keeps using all of them.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{NodeId, NodeState};
 
 use crate::limits::REPORTS_TO_SUSPECT;
@@ -13,13 +14,13 @@ use crate::store::Tables;
 
 /// Returns the suspected nodes. `reports` lists the peers that each worker cannot reach.
 #[must_use]
-pub fn decide(tables: &Tables, reports: &SortedMap<NodeId, SortedSet<NodeId>>) -> SortedSet<NodeId> {
-    let ready: SortedSet<NodeId> =
+pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> BTreeSet<NodeId> {
+    let ready: BTreeSet<NodeId> =
         tables.nodes().filter(|node| node.status.state == NodeState::Ready).map(|node| node.id).collect();
     let others = ready.len().saturating_sub(1);
     // Every worker reports the nodes that are down, which says nothing about its own connectivity.
-    let is_credible = |peers: &SortedSet<NodeId>| peers.intersection(&ready).count() * 2 <= others || others < 2;
-    let mut counts: SortedMap<NodeId, usize> = SortedMap::new();
+    let is_credible = |peers: &BTreeSet<NodeId>| peers.intersection(&ready).count() * 2 <= others || others < 2;
+    let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for (_, peers) in reports.iter().filter(|(reporter, peers)| ready.contains(reporter) && is_credible(peers)) {
         for node in peers {
             *counts.entry(*node).or_default() += 1;

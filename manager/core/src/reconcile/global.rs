@@ -1,6 +1,7 @@
 //! Reconciles a global service to one task on every eligible node.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{NodeState, Service, TaskState, UpdateState};
 
 use super::replicated::remove_all;
@@ -20,7 +21,7 @@ pub fn decide(tables: &Tables, service: &Service) -> Plan {
         remove_all(&tables.slot_tasks(slot), &mut plan);
     }
     let rollback = service.update_status.as_ref().filter(|status| status.state == UpdateState::RollbackStarted);
-    let open: SortedSet<Slot> = tables.open_slots(service.id).collect();
+    let open: BTreeSet<Slot> = tables.open_slots(service.id).collect();
     let mut steady = tables.slots_of(service.id).map(|(_, slot)| slot).filter(|slot| !open.contains(slot)).peekable();
     for node in tables.nodes() {
         let slot = Slot::Node(node.id);

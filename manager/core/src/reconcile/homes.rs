@@ -1,9 +1,9 @@
 //! Keeps the home records right, and the tasks of each group on its home. It runs before the scheduler, which only
 //! reads the records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Home, Task, TaskId, TaskReason};
 
 use super::readiness::release_stage;
@@ -18,8 +18,8 @@ use crate::volumes::protected::task_lease;
 use crate::volumes::reports::ReportedVolumes;
 
 /// Returns the tasks that need a home, by the name of their service.
-pub(crate) fn unassigned(tables: &Tables) -> SortedMap<String, Vec<TaskId>> {
-    let mut waiting: SortedMap<String, Vec<TaskId>> = SortedMap::new();
+pub(crate) fn unassigned(tables: &Tables) -> BTreeMap<String, Vec<TaskId>> {
+    let mut waiting: BTreeMap<String, Vec<TaskId>> = BTreeMap::new();
     if !tables.has_groups() && tables.home_count() == 0 {
         return waiting;
     }

@@ -5,9 +5,9 @@
 //! run, and runs may overlap. Each execution fills its slots independently and ignores the tasks of the others.
 //! No task is created while a task of an execution that has been superseded is still stopping.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Availability, Node, NodeId, NodeState, RunOutcome, Service, ServiceMode, Task, TaskState, Version,
 };
@@ -88,8 +88,8 @@ struct Progress {
     running: u64,
     /// Slots whose restart attempts are exhausted.
     exhausted: u64,
-    taken: SortedSet<u64>,
-    nodes: SortedSet<NodeId>,
+    taken: BTreeSet<u64>,
+    nodes: BTreeSet<NodeId>,
 }
 
 impl Progress {
@@ -124,7 +124,7 @@ impl Progress {
 /// retains their run; then they are only shut down.
 fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
     let mut plan = Plan::default();
-    let active: SortedSet<Version> = service.active_iterations().collect();
+    let active: BTreeSet<Version> = service.active_iterations().collect();
     let is_retained = |run: Version| {
         service
             .cron_state

@@ -1,9 +1,8 @@
 //! Leader-local data that is not in the store and is dropped with leadership. Losing the failures only makes scheduling
 //! less precise, and the nodes report on their moves and volumes again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp, Version};
 
 use super::move_reports::ReportedMoves;
@@ -13,7 +12,7 @@ use crate::volumes::reports::ReportedVolumes;
 /// The recent task failures that this leader has observed, and the reports on moves and volumes that it has received.
 #[derive(Debug, Default)]
 pub struct LeaderCache {
-    failures: SortedMap<ServiceId, VecDeque<Failure>>,
+    failures: BTreeMap<ServiceId, VecDeque<Failure>>,
     pub(crate) moves: ReportedMoves,
     pub(crate) volumes: ReportedVolumes,
 }
@@ -49,8 +48,8 @@ impl LeaderCache {
 
     /// Counts the recent failures of one version of a service, by node.
     #[must_use]
-    pub fn failures(&self, service: ServiceId, version: Version, now: Timestamp) -> SortedMap<NodeId, usize> {
-        let mut counts = SortedMap::new();
+    pub fn failures(&self, service: ServiceId, version: Version, now: Timestamp) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
         let recent = |failure: &&Failure| failure.version == version && now.since(failure.at) < FAILURE_WINDOW;
         for failure in self.failures.get(&service).into_iter().flatten().filter(recent) {
             *counts.entry(failure.node).or_default() += 1;

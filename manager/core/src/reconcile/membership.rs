@@ -4,9 +4,9 @@
 //! Only one change happens at a time, and never one that would lose quorum. A leader that must leave transfers
 //! leadership first.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{NodeId, Role};
 
 use crate::limits::LEARNER_LAG;
@@ -18,9 +18,9 @@ pub struct MembersView {
     /// The leader's Raft ID.
     pub own: u64,
     /// The voters, by Raft ID.
-    pub voters: SortedMap<u64, MemberHealth>,
+    pub voters: BTreeMap<u64, MemberHealth>,
     /// The non-voting members that are catching up, by Raft ID.
-    pub learners: SortedMap<u64, MemberHealth>,
+    pub learners: BTreeMap<u64, MemberHealth>,
 }
 
 /// The leader's view of one member.

@@ -8,9 +8,9 @@
 //!
 //! Tasks on an unreachable node are replaced the same way, but all at once: see `unreachable`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Availability, Node, NodeStatus, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp, UpdateState,
 };
@@ -145,7 +145,7 @@ fn retain_leaving(tables: &Tables, tasks: &mut Vec<&Arc<Task>>) {
         slot_tasks.last().is_some_and(|next| is_unplaceable(next))
     };
     // The service's other slots are queued behind that one.
-    let stuck: SortedSet<ServiceId> = tasks.iter().filter(|task| has_no_room(task)).map(|task| task.service).collect();
+    let stuck: BTreeSet<ServiceId> = tasks.iter().filter(|task| has_no_room(task)).map(|task| task.service).collect();
     tasks.retain(|task| {
         let leaves = tables.service(task.service).is_some_and(|service| leaves_before_reboot(tables, service, task));
         !is_live(task) || (leaves && !stuck.contains(&task.service))

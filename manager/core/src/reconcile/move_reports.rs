@@ -1,6 +1,7 @@
 //! What the nodes have reported to this leader about their moves.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{Move, MoveId, MoveReport, MoveReports, NodeId, Timestamp};
 
 use crate::limits::STATUS_TEXT_BYTES;
@@ -8,7 +9,7 @@ use crate::store::Tables;
 
 /// The last report of each node on each move, and when it last changed.
 #[derive(Debug, Default)]
-pub(crate) struct ReportedMoves(SortedMap<(MoveId, NodeId), (MoveReport, Timestamp)>);
+pub(crate) struct ReportedMoves(BTreeMap<(MoveId, NodeId), (MoveReport, Timestamp)>);
 
 impl ReportedMoves {
     /// Records a node's reports. Those on moves that do not wait for this node are ignored.

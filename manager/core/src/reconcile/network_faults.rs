@@ -4,9 +4,9 @@
 //! Workers report the results of their probes. An unreachable peer is reported only after the time it takes to mark a
 //! dead node as down. `failure_detector` decides which nodes receive no new connections.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, NodeState, PathFaults, Timestamp};
 
@@ -18,15 +18,15 @@ use crate::store::Tables;
 /// The faults that each worker has reported, and since when.
 #[derive(Debug, Default)]
 pub struct FaultReports {
-    by_node: SortedMap<NodeId, FaultReport>,
+    by_node: BTreeMap<NodeId, FaultReport>,
     /// Each node's last heartbeat. A peer that has sent none since it became unreachable may simply be dead.
-    last_heard: SortedMap<NodeId, Timestamp>,
+    last_heard: BTreeMap<NodeId, Timestamp>,
 }
 
 #[derive(Debug, Default)]
 struct FaultReport {
-    unreachable_since: SortedMap<NodeId, Timestamp>,
-    tunnel_unreachable_since: SortedMap<NodeId, Timestamp>,
+    unreachable_since: BTreeMap<NodeId, Timestamp>,
+    tunnel_unreachable_since: BTreeMap<NodeId, Timestamp>,
     faults: PathFaults,
 }
 
@@ -37,7 +37,7 @@ impl FaultReports {
         if faults == PathFaults::default() {
             return;
         }
-        let since = |hosts: &SortedSet<NodeId>, known: SortedMap<NodeId, Timestamp>| -> SortedMap<NodeId, Timestamp> {
+        let since = |hosts: &BTreeSet<NodeId>, known: BTreeMap<NodeId, Timestamp>| -> BTreeMap<NodeId, Timestamp> {
             hosts.iter().map(|host| (*host, known.get(host).copied().unwrap_or(now))).collect()
         };
         let unreachable_since = since(&faults.unreachable, known.unreachable_since);
@@ -65,7 +65,7 @@ impl FaultReports {
     }
 
     /// Returns the nodes that each worker cannot reach.
-    pub fn unreachable_peers(&self) -> SortedMap<NodeId, SortedSet<NodeId>> {
+    pub fn unreachable_peers(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         self.by_node
             .iter()
             .map(|(reporter, report)| (*reporter, report.unreachable_since.keys().copied().collect()))
@@ -74,7 +74,7 @@ impl FaultReports {
 
     /// Returns the nodes whose kernel answers some worker while their daemon does not.
     #[must_use]
-    pub fn daemons_away(&self) -> SortedSet<NodeId> {
+    pub fn daemons_away(&self) -> BTreeSet<NodeId> {
         self.by_node.values().flat_map(|report| &report.faults.daemon_away).copied().collect()
     }
 
@@ -91,7 +91,7 @@ impl FaultReports {
 
     /// Returns a status message for each node that reports faults involving itself or ready peers.
     #[must_use]
-    pub fn status_messages(&self, tables: &Tables, now: Timestamp) -> SortedMap<NodeId, String> {
+    pub fn status_messages(&self, tables: &Tables, now: Timestamp) -> BTreeMap<NodeId, String> {
         let grace = liveness::heartbeat_timeout(tables.cluster().map(AsRef::as_ref));
         let min_duration = (grace + Duration::from_secs(1)).min(PATH_FAULT_DELAY_MAX);
         let port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
@@ -106,14 +106,14 @@ impl FaultReport {
     fn message(
         &self,
         tables: &Tables,
-        last_heard: &SortedMap<NodeId, Timestamp>,
+        last_heard: &BTreeMap<NodeId, Timestamp>,
         (now, min_duration): (Timestamp, Duration),
         port: u16,
     ) -> String {
         let is_ready = |host: &NodeId| {
             tables.node(*host).map(AsRef::as_ref).filter(|node: &&Node| node.status.state == NodeState::Ready)
         };
-        let names_of_live = |hosts: &SortedMap<NodeId, Timestamp>, min_duration: Duration| {
+        let names_of_live = |hosts: &BTreeMap<NodeId, Timestamp>, min_duration: Duration| {
             let lasting = hosts.iter().filter(|(_, since)| now.since(**since) >= min_duration);
             let live = lasting.filter(|(host, since)| last_heard.get(*host).is_some_and(|heard| heard > *since));
             names(live.filter_map(|(host, _)| is_ready(host)))

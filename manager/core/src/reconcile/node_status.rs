@@ -1,9 +1,9 @@
 //! Composes each node's status message, which all clients display: drain progress, network faults, clock skew and
 //! shadowed host routes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Cidr, HostRoute, Network, NodeId, NodeState, Timestamp};
 
 use super::clock_skew::ClockOffsets;
@@ -20,7 +20,7 @@ pub fn decide(
     tables: &Tables,
     reports: &FaultReports,
     clocks: &ClockOffsets,
-    handing_over: &SortedSet<NodeId>,
+    handing_over: &BTreeSet<NodeId>,
     now: Timestamp,
 ) -> Plan {
     let mut plan = Plan::default();
@@ -77,7 +77,7 @@ mod tests {
         reports.set(node, faults, Timestamp(1));
         clocks.set(node, 9_000);
         let decided = |pending_state: &PendingState, reports: &FaultReports, clocks: &ClockOffsets| {
-            let plan = decide(pending_state.tables(), reports, clocks, &SortedSet::new(), Timestamp(1));
+            let plan = decide(pending_state.tables(), reports, clocks, &BTreeSet::new(), Timestamp(1));
             plan.steps.into_iter().map(|step| step.to_string()).collect::<Vec<_>>()
         };
         let both = decided(&pending_state, &reports, &clocks).pop().unwrap();

@@ -3,9 +3,9 @@
 
 pub(crate) mod compose;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Condition, EntryStage, NodeId, NodeState, ReleaseFailure, RevisionState, RouteCheck, RunOutcome, Service,
     ServiceMode, ServiceSpec, StackRevision, Task, TaskState, Timestamp, UpdateState,
@@ -226,7 +226,7 @@ pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
         return Readiness::Failed(release.failure.clone().unwrap_or_else(not_released));
     }
     let mut open = spec.dependencies().unwrap_or_default();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     while let Some((name, condition)) = open.pop() {
         match release_stage(tables, spec.stack(), &name) {
             Some(EntryStage::Blocked) => return Readiness::Failed(failure(&name, "it was not released")),

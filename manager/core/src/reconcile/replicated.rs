@@ -1,8 +1,8 @@
 //! Reconciles a replicated service to its desired number of slots.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{MountKind, NodeId, Service, Task, TaskState};
 
 use super::compose::last_container;
@@ -18,9 +18,9 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     let mut plan = Plan::default();
     let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks);
     let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
-    let mut dead = SortedSet::new();
+    let mut dead = BTreeSet::new();
     // The dead slots whose tasks, with their files and logs, stay if the service starts again.
-    let mut resumable = SortedSet::new();
+    let mut resumable = BTreeSet::new();
     for slot in tables.open_slots(service.id) {
         let tasks = tables.slot_tasks((service.id, slot));
         if is_kept(&tasks) {
@@ -90,8 +90,8 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
 }
 
 /// Returns the empty slots in which the service was stopped or went to sleep. They need not have the lowest numbers.
-fn slots_with_data(tables: &Tables, service: &Service, dead: &SortedSet<Slot>, kept: usize) -> SortedSet<Slot> {
-    let mut slots = SortedSet::new();
+fn slots_with_data(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, kept: usize) -> BTreeSet<Slot> {
+    let mut slots = BTreeSet::new();
     if !service.spec.task.container.mounts.is_empty() {
         for slot in dead.iter().copied() {
             if tables.slot_tasks((service.id, slot)).iter().any(|task| task.desired == TaskState::Shutdown) {
@@ -127,7 +127,7 @@ type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);
 /// Orders slots by preference for keeping them: running ones first, spread across nodes.
 fn scale_down_order<'a>(tables: &Tables, mut slots: Vec<SlotTasks<'a>>) -> Vec<SlotTasks<'a>> {
     slots.sort_by_key(|(slot, tasks)| (!is_running(tables, tasks), slot.number()));
-    let mut copies: SortedMap<NodeId, u64> = SortedMap::new();
+    let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut ranked: Vec<(u64, SlotTasks<'a>)> = Vec::with_capacity(slots.len());
     for slot in slots {
         let live: Vec<_> = slot.1.iter().filter(|task| is_live(task)).collect();

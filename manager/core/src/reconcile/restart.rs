@@ -5,10 +5,10 @@
 //! have stopped. The restart count comes from the slot's task history. `backoff` computes the delay if the service sets
 //! none.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskReason, TaskState, Timestamp, Version};
 
 use super::migration::{Migrations, is_paused, should_migrate};
@@ -45,7 +45,7 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
 
 /// Returns the slots that may need a step: those that have not converged, and those with a task on a node being
 /// evacuated.
-fn slots_to_reconcile(tables: &Tables, service: &Service) -> SortedSet<Slot> {
+fn slots_to_reconcile(tables: &Tables, service: &Service) -> BTreeSet<Slot> {
     let may_lose_tasks = |id| {
         let will_reboot = tables.node(id).is_some_and(|node| is_in_maintenance(node));
         will_reboot || must_evacuate(tables, id) || is_disconnected(tables, id)
@@ -60,7 +60,7 @@ fn by_run<'a>(service: &Service, tasks: Vec<&'a Arc<Task>>) -> Vec<Vec<&'a Arc<T
     if service.cron_state.is_none() {
         return vec![tasks];
     }
-    let mut runs: SortedMap<Option<Version>, Vec<&Arc<Task>>> = SortedMap::new();
+    let mut runs: BTreeMap<Option<Version>, Vec<&Arc<Task>>> = BTreeMap::new();
     tasks.into_iter().for_each(|task| runs.entry(task.job_iteration).or_default().push(task));
     runs.into_values().collect()
 }

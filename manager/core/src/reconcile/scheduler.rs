@@ -20,9 +20,9 @@ mod units;
 mod volume_affinity;
 mod volumes;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{NodeId, Task, TaskReason, Timestamp};
 
 use super::compose::predecessor;
@@ -57,7 +57,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     }
     let mut node_set = NodeSet::new(tables);
     let mut volume_task_placed = false;
-    let mut taken_over = SortedSet::new();
+    let mut taken_over = BTreeSet::new();
     let former_writers = FormerWriters::new(tables);
     for task in tables.preassigned_tasks() {
         if awaits_handover(&former_writers, task, &mut plan) {
@@ -134,7 +134,7 @@ fn place_with_data<'a>(
     tables: &'a Tables,
     task: &'a Arc<Task>,
     node_set: &mut NodeSet<'a>,
-    taken_over: &mut SortedSet<String>,
+    taken_over: &mut BTreeSet<String>,
     plan: &mut Plan,
 ) -> bool {
     if lacks_home(tables, task) {

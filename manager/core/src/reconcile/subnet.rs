@@ -1,9 +1,9 @@
 //! Allocates a new network's subnet and VXLAN ID so that no two networks share either.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Cidr, ClusterId, HostRoute, Network, Node};
 
 use crate::limits::{DEFAULT_POOL, INGRESS_SHARE, INGRESS_SUBNET, IPV6_SUBNET_SIZE, SUBNET_SIZE, VNIS};
@@ -61,8 +61,7 @@ pub fn ingress_subnet(tables: &Tables) -> Option<Cidr> {
 type PrefixLength<'a> = &'a dyn Fn(&Cidr) -> u8;
 
 fn free_avoiding_routes(tables: &Tables, size: PrefixLength<'_>) -> Option<Cidr> {
-    let routes: SortedSet<HostRoute> =
-        tables.nodes().flat_map(|node| node.description.routes.iter().copied()).collect();
+    let routes: BTreeSet<HostRoute> = tables.nodes().flat_map(|node| node.description.routes.iter().copied()).collect();
     let overlapping =
         |subnet: &Cidr| routes.iter().find(|route| route.subnet.overlaps(subnet)).map(|route| route.subnet);
     let shadowed = |subnet: &Cidr| routes.iter().find(|route| route.is_shadowed_by(subnet)).map(|route| route.subnet);

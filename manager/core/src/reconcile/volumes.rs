@@ -3,7 +3,8 @@
 //! The scheduler decides which task gets which volume. Invariant: a single-node volume is attached to the next node
 //! only after the previous node has unmounted it (or was removed from the swarm) and the plugin has detached it.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
     Availability, CsiVolume, Labels, NodeId, Publication, PublicationState, SecretOrConfigKind, Task, TaskState,
     Volume, VolumeOperation, VolumeScope, VolumeSharing,
@@ -34,7 +35,7 @@ pub fn decide_publications(tables: &Tables, volume: &Volume) -> Plan {
     let mut plan = Plan::default();
     let mut set_publication =
         |node, publication| plan.push(Step::Attach { volume: volume.id, node, publication: Box::new(publication) });
-    let wanted: SortedSet<NodeId> = volume.users.values().map(|user| user.node).collect();
+    let wanted: BTreeSet<NodeId> = volume.users.values().map(|user| user.node).collect();
     for (node, publication) in &volume.publications {
         let state = match publication.state {
             // The CSI controller may already be publishing it.

@@ -1,8 +1,8 @@
 //! Gives one service of a revision a spec, or removes it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ControlError, CronState, PortConfig, PublishMode, RestartCondition, RevisionId, RevisionOrigin, Service, ServiceId,
@@ -146,7 +146,7 @@ pub(super) fn remove(pending: &mut PendingState, name: &str) {
 /// Takes the ports of `spec` from the services that give them up in the same revision, but whose turn comes later.
 fn take_ports(pending: &mut PendingState, revision: RevisionId, spec: &ServiceSpec, direction: Direction) {
     let key = |port: &PortConfig| (port.protocol, port.published_port);
-    let wanted: SortedSet<_> = spec.endpoint.ports.iter().filter(|port| port.published_port != 0).map(key).collect();
+    let wanted: BTreeSet<_> = spec.endpoint.ports.iter().filter(|port| port.published_port != 0).map(key).collect();
     if wanted.is_empty() {
         return;
     }

@@ -4,9 +4,9 @@
 //! removes the tasks that must not get any.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Canary, CanaryStage, ControlError, ROUTE, ReleaseFailure, RevisionState, Rollback, Service, ServiceId, ServiceSpec,
     Share, Task, TaskId, TaskState, Timestamp, UpdateReason, UpdateState, UpdateStatus,
@@ -157,7 +157,7 @@ pub(crate) fn is_running(tables: &Tables, service: ServiceId, slot: u64) -> bool
 /// Lets the running canary tasks take the place of old ones. The rolling update replaces the rest.
 pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step> {
     let Some(service) = tables.service(id) else { return Vec::new() };
-    let kept: SortedSet<u64> =
+    let kept: BTreeSet<u64> =
         tables.service_tasks(id).filter(|task| task.desired != TaskState::Remove).map(|task| task.slot).collect();
     let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
     let (ready, mut removed): (Vec<u64>, Vec<u64>) = new.into_iter().partition(|slot| is_running(tables, id, *slot));

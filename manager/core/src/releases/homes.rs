@@ -1,6 +1,7 @@
 //! The part of a release's admission that concerns data: external volumes, the homes of its groups, and renamed services.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
     ControlError, ControlErrorKind, EntryStage, MountKind, PublishMode, Release, ReleaseTarget, RevisionView, Service,
     ServiceSpec, StackSpecs,
@@ -31,7 +32,7 @@ pub(super) fn settle(
         check_external_volumes(pending.tables(), reports, specs)?;
     }
     let entries = || view.entries.iter().map(|(entry, _)| entry);
-    let mut settled = SortedSet::new();
+    let mut settled = BTreeSet::new();
     for spec in entries().filter_map(|entry| entry.after.as_deref()) {
         view.warnings.extend(overlap_warning(spec));
         if !spec.has_home() || settled.contains(&spec.name) {

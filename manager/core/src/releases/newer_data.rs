@@ -1,9 +1,9 @@
 //! Finds the services that a revert must leave alone, because their earlier image would write to data that a newer,
 //! healthy image has written. Databases upgrade their files when they start, and an older version may then destroy them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Condition, ContainerSpec, RevisionEntry, RevisionOrigin, ServiceSpec, StackRevision, Task, TaskSpec, TaskState,
@@ -21,7 +21,7 @@ use crate::volumes::anonymous;
 /// The services that a revert leaves as they are.
 #[derive(Default)]
 pub(super) struct Kept {
-    pub(super) services: SortedSet<String>,
+    pub(super) services: BTreeSet<String>,
     /// A clause for each service that is kept for its data. The others are new services that those need.
     pub(super) reasons: Vec<String>,
 }

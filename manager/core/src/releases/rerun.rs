@@ -1,8 +1,8 @@
 //! Chooses the unchanged services that a release runs again, by raising their `force_update` counter.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Condition, Release, RevisionOrigin, RevisionState, Service, ServiceSpec, StackRevision, StackSpecs, Task, Timestamp,
 };
@@ -18,13 +18,13 @@ pub(super) fn set_counters(
     now: Timestamp,
     release: &Release,
     specs: &StackSpecs,
-    services: &mut SortedMap<String, Option<ServiceSpec>>,
-) -> SortedSet<String> {
+    services: &mut BTreeMap<String, Option<ServiceSpec>>,
+) -> BTreeSet<String> {
     let stack = &release.stack;
     let unfinished = tables.active_revision(stack).filter(|active| active.state != RevisionState::Reverting);
     let retries = (specs.reruns || release.policy.is_compose) && is_left_failed(tables, stack);
-    let mut awaited = SortedSet::new();
-    let mut unchanged = SortedSet::new();
+    let mut awaited = BTreeSet::new();
+    let mut unchanged = BTreeSet::new();
     let mut needed = Vec::new();
     for spec in services.values_mut().flatten() {
         if let Some(service) = tables.service_named(&spec.name) {

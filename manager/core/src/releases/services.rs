@@ -1,6 +1,7 @@
 //! Creates, updates and rolls back one service.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{
     CANARY, CONFINED, ContainerSpec, ControlError, ControlErrorKind, ControlReply, CronState, DEPENDS_ON, Endpoint,
     Meta, Rollback, Service, ServiceId, ServiceRoutes, ServiceSpec, Timestamp, UpdateState, UpdateStatus, Version,
@@ -183,7 +184,7 @@ pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &Conta
     fn keep<T: PartialEq + Clone>(requested: &mut Vec<T>, current: &[T], key: fn(&T) -> &str) {
         // If two entries have the same key, the last one wins.
         let [one, other] =
-            [requested, current].map(|list| list.iter().map(|item| (key(item), item)).collect::<SortedMap<_, _>>());
+            [requested, current].map(|list| list.iter().map(|item| (key(item), item)).collect::<BTreeMap<_, _>>());
         if requested.len() == current.len() && one == other {
             current.clone_into(requested);
         }

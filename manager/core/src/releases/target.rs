@@ -1,11 +1,12 @@
 //! Turns the target of a release into the spec that each of its services should have.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{
     ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionOrigin, RevisionState, STACK_LABEL,
     ServiceSpec, StackRevision, StackSpecs,
 };
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_syntax::label::STOPPED;
 
 use super::services::{preserve_list_order, resolve_network_names};
@@ -22,12 +23,12 @@ use crate::store::{PendingState, Tables};
 pub(super) struct Target {
     pub(super) origin: RevisionOrigin,
     /// `None` removes the service. Those that are not named stay as they are.
-    pub(super) services: SortedMap<String, Option<ServiceSpec>>,
-    pub(super) hooks: SortedMap<String, Vec<OneOff>>,
+    pub(super) services: BTreeMap<String, Option<ServiceSpec>>,
+    pub(super) hooks: BTreeMap<String, Vec<OneOff>>,
     /// What was done to networks, secrets and configs.
     pub(super) actions: Vec<String>,
     /// The services that the release waits for even if they are unchanged.
-    pub(super) awaited: SortedSet<String>,
+    pub(super) awaited: BTreeSet<String>,
 }
 
 /// Returns the release's target. Also writes its networks, secrets and configs, which affects no running task.
@@ -109,8 +110,8 @@ fn write_objects(
 
 fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, ControlError> {
     let invalid = |text| ControlError::new(ControlErrorKind::Invalid, text);
-    let mut services = SortedMap::new();
-    let mut hooks = SortedMap::new();
+    let mut services = BTreeMap::new();
+    let mut hooks = BTreeMap::new();
     for (spec, steps) in &specs.services {
         let name = &spec.name;
         let mut spec = spec.clone();
@@ -134,7 +135,7 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
             services.entry(service.spec.name.clone()).or_default();
         }
     }
-    Ok(Target { origin: RevisionOrigin::Deploy, services, hooks, actions: Vec::new(), awaited: SortedSet::new() })
+    Ok(Target { origin: RevisionOrigin::Deploy, services, hooks, actions: Vec::new(), awaited: BTreeSet::new() })
 }
 
 fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Target, ControlError> {
@@ -163,7 +164,7 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         return Err(refuse(format!("revision {} was never applied in full, so choose another", chosen.number)));
     }
     // A service's spec at that revision is the `before` of the next revision that changed it.
-    let mut services = SortedMap::new();
+    let mut services = BTreeMap::new();
     for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
         for entry in tables.entries_of(revision.id) {
             let spec = if revision.id == chosen.id { &entry.after } else { &entry.before };
@@ -179,8 +180,8 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
     Ok(Target {
         origin: RevisionOrigin::Rollback(chosen.number),
         services,
-        hooks: SortedMap::new(),
+        hooks: BTreeMap::new(),
         actions: Vec::new(),
-        awaited: SortedSet::new(),
+        awaited: BTreeSet::new(),
     })
 }

@@ -1,8 +1,8 @@
 //! Revisions as clients see them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, RevisionEntry, RevisionState, RevisionView, Service, StackRevision,
 };
@@ -87,7 +87,7 @@ fn status(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> S
 /// Sorts the entries topologically, by a depth-first search.
 fn in_order(tables: &Tables, revision: &StackRevision) -> Vec<Arc<RevisionEntry>> {
     let mut open: Vec<_> = tables.entries_of(revision.id).into_iter().rev().map(|entry| (entry, false)).collect();
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     let mut sorted = Vec::new();
     while let Some((entry, is_expanded)) = open.pop() {
         if is_expanded {

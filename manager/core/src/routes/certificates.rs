@@ -8,9 +8,9 @@
 //! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader behind NAT
 //! or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the delay.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Certificate, CertificateId, CertificateSubject, Id, Issued, SelfTest, Timestamp, Version};
 
 use super::dns::{Credential, certified_name, has_provider, swarm_secret};
@@ -126,8 +126,8 @@ fn depends_on_settings(tables: &Tables, certificate: &Certificate) -> bool {
 }
 
 /// Returns each subject with its issuer. A host comes only after the CA or the account that it needs.
-fn wanted(tables: &Tables) -> SortedMap<CertificateSubject, &str> {
-    let mut wanted = SortedMap::new();
+fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
+    let mut wanted = BTreeMap::new();
     for host in tables.routed_hosts() {
         let (needed, issuer) = match certificate_source(tables, host) {
             Some(CertificateSource::SwarmCa) => (CertificateSubject::SwarmCa, ""),
@@ -201,9 +201,9 @@ pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: T
 
 /// Returns the waiting certificates that hold these hosts up, as they must be stored to be tried again.
 #[must_use]
-pub fn retry(tables: &Tables, hosts: &SortedSet<&str>, now: Timestamp) -> Vec<Certificate> {
+pub fn retry(tables: &Tables, hosts: &BTreeSet<&str>, now: Timestamp) -> Vec<Certificate> {
     let uses_acme = |host: &&str| matches!(certificate_source(tables, host), Some(CertificateSource::Acme(Some(_))));
-    let names: SortedSet<String> = hosts.iter().map(|host| certified_name(tables, host)).collect();
+    let names: BTreeSet<String> = hosts.iter().map(|host| certified_name(tables, host)).collect();
     let mut waiting = Vec::new();
     for (subject, issuer) in wanted(tables) {
         let is_selected = match &subject {

@@ -1,8 +1,8 @@
 //! Finds the secrets, configs and services that the options of routes name.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     CONFINED, ForwardAuth, STACK_LABEL, SecretOrConfig, SecretOrConfigKind, Service, ServiceRoutes, ServiceSpec,
     TaskTls,
@@ -32,8 +32,8 @@ impl Content {
 }
 
 /// Returns the names of the secrets and configs in a service's own options.
-pub(crate) fn named_contents(routes: &ServiceRoutes) -> SortedSet<(Content, &str)> {
-    let mut all = SortedSet::new();
+pub(crate) fn named_contents(routes: &ServiceRoutes) -> BTreeSet<(Content, &str)> {
+    let mut all = BTreeSet::new();
     for group in &routes.groups {
         all.extend(group.basic_auth.as_deref().map(|name| (Content::Users, name)));
         all.extend(group.certificate.as_deref().map(|name| (Content::Certificate, name)));

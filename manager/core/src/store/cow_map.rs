@@ -213,12 +213,13 @@ impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for CowMap<K, V> {
 #[cfg(test)]
 mod tests {
 
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
-    use shoal_collections::SortedMap;
 
     use super::*;
 
-    fn is_equal(map: &CowMap<u16, u32>, model: &SortedMap<u16, u32>) -> bool {
+    fn is_equal(map: &CowMap<u16, u32>, model: &BTreeMap<u16, u32>) -> bool {
         map.len() == model.len() && map.iter().eq(model.iter())
     }
 
@@ -228,7 +229,7 @@ mod tests {
             steps in prop::collection::vec((0u8..5, 0u16..900, any::<u32>()), 0..3000),
             from in 0u16..900,
         ) {
-            let (mut map, mut model) = (CowMap::default(), SortedMap::new());
+            let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
             let mut copies = Vec::new();
             for (kind, key, value) in steps {
                 match kind {

@@ -1,8 +1,8 @@
 //! Tracks the resources that tasks use on each node, so that the scheduler need not sum them for every placement.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     GenericAmount, GenericResources, HostBinding, Node, PortConfig, PortProtocol, ResourceReservations, Resources,
     Task, TaskState,
@@ -18,9 +18,9 @@ pub struct NodeLoad {
     /// The reservations of non-terminal tasks.
     pub reserved: ResourceReservations,
     /// The allocated generic resources, by kind.
-    pub generic: SortedMap<String, GenericUsage>,
+    pub generic: BTreeMap<String, GenericUsage>,
     /// The host-mode ports of non-terminal tasks, each with its number of users.
-    pub host_ports: SortedMap<BoundPort, u32>,
+    pub host_ports: BTreeMap<BoundPort, u32>,
 }
 
 /// A host-mode port and its address. `None` stands for all addresses, and for those of an interface, which only its node knows.
@@ -41,7 +41,7 @@ pub struct GenericUsage {
     pub count: u64,
     /// The number of tasks that hold each name. Within one log entry, the new holder may be applied before the old
     /// one's exit.
-    pub names: SortedMap<String, u32>,
+    pub names: BTreeMap<String, u32>,
 }
 
 /// Returns whether the task counts when tasks are spread across nodes.

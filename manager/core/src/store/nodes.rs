@@ -1,8 +1,8 @@
 //! Nodes by ID, with indexes of the managers, and of the nodes that need addresses or have rebooted.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Availability, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Role, Timestamp,
 };
@@ -15,13 +15,13 @@ use super::cow_map::CowMap;
 pub(super) struct Nodes {
     pub(super) by_id: CowMap<NodeId, Arc<Node>>,
     /// The managers, by Raft ID.
-    pub(super) managers: SortedMap<u64, NodeId>,
+    pub(super) managers: BTreeMap<u64, NodeId>,
     /// The nodes without an address on the ingress network.
-    pub(super) unaddressed: SortedSet<NodeId>,
+    pub(super) unaddressed: BTreeSet<NodeId>,
     /// The nodes with standalone attachments that have no address.
-    pub(super) with_pending_attachments: SortedSet<NodeId>,
+    pub(super) with_pending_attachments: BTreeSet<NodeId>,
     /// The nodes with the label [`REBOOT_FROM`].
-    pub(super) rebooted: SortedSet<NodeId>,
+    pub(super) rebooted: BTreeSet<NodeId>,
 }
 
 impl Nodes {
@@ -47,7 +47,7 @@ impl Nodes {
     }
 }
 
-fn mark(nodes: &mut SortedSet<NodeId>, id: NodeId, is_member: bool) {
+fn mark(nodes: &mut BTreeSet<NodeId>, id: NodeId, is_member: bool) {
     if is_member {
         nodes.insert(id);
     } else {

@@ -4,9 +4,10 @@
 //! Decisions build on each other in this state. Preparing a command turns them into the difference between the state
 //! before and after. The pending state is dropped when leadership ends.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use shoal_collections::{Entry, SortedMap};
 use shoal_proto::model::{Cluster, Timestamp, Version};
 
 use super::command::{Command, Stamp, Write};
@@ -25,13 +26,13 @@ pub struct PendingState {
     /// was created and then removed.
     changes: Vec<Option<Change>>,
     /// Each object's position in `changes`.
-    touched: SortedMap<ObjectKey, usize>,
+    touched: BTreeMap<ObjectKey, usize>,
     /// The changes since the last `take_changes`.
     new_changes: Vec<Change>,
     weight: usize,
     /// Set while a client's request is applied.
     pub(crate) author: Option<Author>,
-    authors: SortedMap<ObjectKey, String>,
+    authors: BTreeMap<ObjectKey, String>,
 }
 
 #[derive(Debug, Clone)]
@@ -58,11 +59,11 @@ impl PendingState {
             index: next,
             now,
             changes: Vec::new(),
-            touched: SortedMap::new(),
+            touched: BTreeMap::new(),
             new_changes: Vec::new(),
             weight: 0,
             author: None,
-            authors: SortedMap::new(),
+            authors: BTreeMap::new(),
         }
     }
 

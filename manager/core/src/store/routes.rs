@@ -1,8 +1,8 @@
 //! The parsed routes of services, with the swarm's defaults, by service and by host, and the certificates by their subject.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     Certificate, CertificateId, CertificateSubject, Cluster, HostPause, Id, Labels, PausedHost, Service, ServiceId,
     ServiceRoutes,
@@ -64,8 +64,8 @@ impl Tables {
         }
     }
 
-    pub(crate) fn paused_hosts(&self) -> &SortedMap<String, PausedHost> {
-        static NONE: SortedMap<String, PausedHost> = SortedMap::new();
+    pub(crate) fn paused_hosts(&self) -> &BTreeMap<String, PausedHost> {
+        static NONE: BTreeMap<String, PausedHost> = BTreeMap::new();
         self.cluster().map_or(&NONE, |cluster| &cluster.routes.pauses)
     }
 

@@ -1,10 +1,10 @@
 //! A snapshot of the whole store. It is also what managers' states are compared by.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::ser::{SerializeSeq as _, SerializeStruct as _};
 use serde::{Deserialize, Serialize, Serializer};
-use shoal_collections::SortedMap;
 use shoal_proto::codec::{self, CodecError};
 use shoal_proto::model::{self, Cluster, ClusterId, ServiceId, Task, TaskSpec, Version};
 
@@ -133,7 +133,7 @@ fn with_specs(
     blocks: Vec<Block>,
     specs: Vec<(ServiceId, Version, Arc<TaskSpec>)>,
 ) -> Result<Vec<Arc<Task>>, &'static str> {
-    let specs: SortedMap<_, _> = specs.into_iter().map(|(id, version, spec)| ((id, version), spec)).collect();
+    let specs: BTreeMap<_, _> = specs.into_iter().map(|(id, version, spec)| ((id, version), spec)).collect();
     let mut tasks: Vec<Arc<Task>> = blocks.into_iter().flat_map(|Block(tasks)| tasks).collect();
     for task in &mut tasks {
         let spec = specs.get(&(task.service, task.spec_version)).ok_or("a task's spec is missing")?;

@@ -1,8 +1,8 @@
 //! Cluster volumes by ID, by mount source and by node.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Id, NodeId, Task, Volume, VolumeId};
 
 use super::cow_map::CowMap;
@@ -63,7 +63,7 @@ impl Tables {
     }
 }
 
-fn update_index<K: Ord + Clone>(index: &mut CowMap<(K, VolumeId), ()>, id: VolumeId, [was, is]: [SortedSet<K>; 2]) {
+fn update_index<K: Ord + Clone>(index: &mut CowMap<(K, VolumeId), ()>, id: VolumeId, [was, is]: [BTreeSet<K>; 2]) {
     for removed in was.difference(&is) {
         index.remove(&(removed.clone(), id));
     }
@@ -72,10 +72,10 @@ fn update_index<K: Ord + Clone>(index: &mut CowMap<(K, VolumeId), ()>, id: Volum
     }
 }
 
-fn sources(volume: &Volume) -> SortedSet<String> {
+fn sources(volume: &Volume) -> BTreeSet<String> {
     [fold_case(&volume.spec.name), format!("group:{}", fold_case(&volume.spec.group))].into()
 }
 
-fn nodes(volume: &Volume) -> SortedSet<NodeId> {
+fn nodes(volume: &Volume) -> BTreeSet<NodeId> {
     volume.users.values().map(|user| user.node).chain(volume.publications.keys().copied()).collect()
 }

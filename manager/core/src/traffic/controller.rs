@@ -1,9 +1,9 @@
 //! Feeds the nodes' reports to the judges and the scalers, and turns their decisions into steps.
 //! A sleeping service costs it nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Canary, CanaryDeadlines, CanaryStage, LoadReport, NodeId, Service, ServiceId, Share, TaskState, Timestamp, Version,
 };
@@ -23,11 +23,11 @@ use crate::store::{Change, PendingState, Slot, Tables};
 /// The leader's memory about canaries and autoscaled services.
 #[derive(Debug, Default)]
 pub(crate) struct Controller {
-    comparisons: SortedMap<ServiceId, Comparison>,
+    comparisons: BTreeMap<ServiceId, Comparison>,
     /// The canaries whose service or tasks have changed.
-    changed: SortedSet<ServiceId>,
+    changed: BTreeSet<ServiceId>,
     /// The autoscaled services that are awake.
-    scalers: SortedMap<ServiceId, Scaler>,
+    scalers: BTreeMap<ServiceId, Scaler>,
     samples: Samples,
     scale_at: Timestamp,
 }
@@ -122,7 +122,7 @@ impl Controller {
                 comparison.judge.add(counts, now.since(comparison.since));
             }
         }
-        for id in report.requests.iter().flat_map(SortedMap::keys) {
+        for id in report.requests.iter().flat_map(BTreeMap::keys) {
             if let Some(scaler) = self.scalers.get_mut(id) {
                 scaler.on_request(now);
             }

@@ -1,6 +1,7 @@
 //! The latest load that each node has reported. It holds only known services, and the tasks of the reporting node.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{
     AutoscaleSettings, Availability, LoadReport, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState,
     Timestamp,
@@ -17,10 +18,10 @@ use crate::store::mounts::has_local_volumes;
 /// The concurrent requests that each proxy has reported, and the CPU use of each task.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
-    proxies: SortedMap<NodeId, (Timestamp, SortedMap<ServiceId, u64>)>,
-    tasks: SortedMap<TaskId, TaskSample>,
+    proxies: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
+    tasks: BTreeMap<TaskId, TaskSample>,
     /// The sums of `proxies` as of the last refresh.
-    requests: SortedMap<ServiceId, f64>,
+    requests: BTreeMap<ServiceId, f64>,
     /// A node that should serve routes and has not reported.
     silent_proxy: Option<NodeId>,
     oldest_report: Timestamp,

@@ -1,9 +1,9 @@
 //! The messages about local data that explanations, dry runs and warnings share. Advice that keeps the data comes
 //! first, and advice that loses it says so.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Home, NodeId, Protection, Service, ServiceMode, ServiceSpec, Task, UpdateOrder, VolumeFault, VolumeRecord,
     WAIT_FOR_VOLUMES, WaitForVolumes,
@@ -114,7 +114,7 @@ pub(crate) fn problems_of(tables: &Tables, service: &Service) -> Vec<String> {
 /// Lists records as `VOLUME of TASK`, up to a limit.
 pub(crate) fn volume_list(tables: &Tables, records: &[Arc<VolumeRecord>]) -> Vec<String> {
     let describe = |record: &Arc<VolumeRecord>| format!("{} of {}", record.name, user_name(tables, record));
-    let all: SortedSet<String> = records.iter().map(describe).collect();
+    let all: BTreeSet<String> = records.iter().map(describe).collect();
     let omitted = all.len().saturating_sub(LOSSES_MAX);
     let more = (omitted > 0).then(|| format!("and {omitted} more"));
     all.into_iter().take(LOSSES_MAX).chain(more).collect()
@@ -168,8 +168,8 @@ pub(crate) fn sharers(tables: &Tables, service: &str) -> String {
 }
 
 /// Lists the host paths that services have only on these nodes, each as `PATH of SERVICE`.
-pub(crate) fn path_list(tables: &Tables, nodes: &SortedSet<NodeId>) -> Vec<String> {
-    let mut all = SortedSet::new();
+pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String> {
+    let mut all = BTreeSet::new();
     for home in nodes.iter().flat_map(|node| tables.node_homes(*node)) {
         let Some(spec) = tables.service_named(&home.service).map(|service| &service.spec) else { continue };
         if !spec.has_home() {

@@ -2,9 +2,9 @@
 //!
 //! A slot has at most one current copy of each volume.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Move, MovePhase, NodeId, RestartCondition, Task, TaskState, VolumeRecord};
 
 use super::groups::move_homes;
@@ -22,7 +22,7 @@ pub(crate) fn for_assignment(tables: &Tables, task: &Task, node: NodeId) -> Vec<
         return Vec::new();
     }
     // A task can mount one volume several times.
-    let mut volumes: SortedMap<String, LocalMount<'_>> = SortedMap::new();
+    let mut volumes: BTreeMap<String, LocalMount<'_>> = BTreeMap::new();
     for mount in local_mounts(&task.spec) {
         volumes.entry(mount.name_on(tables, task, node)).or_insert(mount).is_writable |= mount.is_writable;
     }

@@ -1,8 +1,8 @@
 //! Finds the nodes that have a group's data, and says how to resolve it if they are several.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Home, NodeId, Service, ServiceSpec, VolumeRecord, VolumeStorage};
 use shoal_syntax::label::{HOME, HOME_PATHS_ON};
 
@@ -21,14 +21,14 @@ use crate::store::mounts::{data_paths, has_anonymous_volume, host_paths, overlap
 pub(crate) struct Evidence<'a> {
     tables: &'a Tables,
     /// By a description such as `volume data`.
-    parts: SortedMap<String, Part>,
+    parts: BTreeMap<String, Part>,
 }
 
 #[derive(Debug)]
 struct Part {
     kind: Kind,
     /// The nodes that have a copy, each with the commands that give it up.
-    copies: SortedMap<NodeId, Vec<String>>,
+    copies: BTreeMap<NodeId, Vec<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +44,7 @@ enum Kind {
 impl<'a> Evidence<'a> {
     /// Fails with a node whose report may have a copy, and has yet to arrive. Without `reports`, only records count.
     pub(crate) fn gather(group: &Group<'a>, reports: Option<&ReportedVolumes>) -> Result<Self, NodeId> {
-        let mut evidence = Self { tables: group.tables, parts: SortedMap::new() };
+        let mut evidence = Self { tables: group.tables, parts: BTreeMap::new() };
         for name in group.volumes() {
             evidence.add_volume(group, reports, &name)?;
         }
@@ -55,7 +55,7 @@ impl<'a> Evidence<'a> {
     }
 
     fn add(&mut self, part: String, kind: Kind, node: NodeId, commands: impl IntoIterator<Item = String>) {
-        let part = self.parts.entry(part).or_insert(Part { kind, copies: SortedMap::new() });
+        let part = self.parts.entry(part).or_insert(Part { kind, copies: BTreeMap::new() });
         if kind != Kind::Share {
             part.kind = kind;
         }
@@ -234,7 +234,7 @@ impl<'a> Evidence<'a> {
     }
 
     fn give_up_parts<'p>(&self, parts: impl Iterator<Item = &'p Part>) -> String {
-        let mut by_node: SortedMap<NodeId, SortedSet<&str>> = SortedMap::new();
+        let mut by_node: BTreeMap<NodeId, BTreeSet<&str>> = BTreeMap::new();
         for (node, commands) in parts.flat_map(|part| &part.copies) {
             by_node.entry(*node).or_default().extend(commands.iter().map(String::as_str));
         }

@@ -2,10 +2,10 @@
 //!
 //! Groups are not stored. Each member has its own record, so groups merge and split with their specs.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     EntryStage, Home, HomeId, HomeView, Id, Meta, NodeId, RevisionState, Service, ServiceSpec, Task, TaskSpec,
     VolumeRecord, WaitForVolumes,
@@ -42,7 +42,7 @@ impl<'a> Group<'a> {
     /// Returns the group that a service has with this spec.
     pub(crate) fn around(tables: &'a Tables, spec: &'a ServiceSpec) -> Self {
         let awaited = awaited_specs(tables, spec.stack());
-        let mut members = SortedMap::from([(spec.name.as_str(), spec)]);
+        let mut members = BTreeMap::from([(spec.name.as_str(), spec)]);
         // A service that is about to be removed must not tie the others together.
         let mut open = if is_pruned(tables, spec) { Vec::new() } else { vec![spec] };
         while let Some(member) = open.pop() {
@@ -82,7 +82,7 @@ impl<'a> Group<'a> {
     }
 
     /// Returns the host paths in which the members keep data.
-    pub(crate) fn paths(&self) -> SortedSet<&'a str> {
+    pub(crate) fn paths(&self) -> BTreeSet<&'a str> {
         self.members.iter().flat_map(|spec| data_paths(&spec.task)).collect()
     }
 
@@ -99,8 +99,8 @@ impl<'a> Group<'a> {
     }
 
     /// Returns the names of the local volumes that the members mount.
-    pub(crate) fn volumes(&self) -> SortedSet<String> {
-        let mut names = SortedSet::new();
+    pub(crate) fn volumes(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
         for spec in &self.members {
             let mut task = sample_task(self.tables, spec);
             let mounts = local_mounts(&spec.task).filter(|mount| !mount.source.contains(".Node"));
@@ -150,7 +150,7 @@ impl<'a> Group<'a> {
             homes.push(new_home(tables, spec, node, earlier.as_ref()));
         }
         let with_paths = self.members.iter().filter(|spec| data_paths(&spec.task).next().is_some());
-        let stacks: SortedSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
+        let stacks: BTreeSet<&str> = with_paths.map(|spec| spec.stack().unwrap_or_default()).collect();
         for home in stacks.into_iter().flat_map(|stack| tables.stack_homes(stack)) {
             if self.contains(&home.service) {
                 continue;
@@ -174,7 +174,7 @@ impl<'a> Group<'a> {
 /// Returns a record with the spec's host paths on the node. Other `earlier` paths stay where they are, because a rollback
 /// may mount them again.
 fn new_home(tables: &Tables, spec: &ServiceSpec, node: NodeId, earlier: Option<&Home>) -> Home {
-    let own: SortedSet<&str> = data_paths(&spec.task).collect();
+    let own: BTreeSet<&str> = data_paths(&spec.task).collect();
     let mut home = Home {
         id: HomeId::from_random(0),
         meta: Meta::default(),
@@ -287,6 +287,6 @@ pub(crate) fn list(tables: &Tables, stack: &str) -> Vec<HomeView> {
         home: Home { hostname: host_name(tables, home.node), ..Home::clone(home) },
         is_node_removed: tables.node(home.node).is_none(),
     };
-    let views: SortedMap<_, _> = tables.stack_homes(stack).map(|home| (fold_case(&home.service), view(home))).collect();
+    let views: BTreeMap<_, _> = tables.stack_homes(stack).map(|home| (fold_case(&home.service), view(home))).collect();
     views.into_values().collect()
 }

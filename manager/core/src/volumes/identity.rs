@@ -3,7 +3,8 @@
 //! Invariant: a record gives up an identity only for a command that names the volume, a restore or a failover, or because
 //! its services may start without their data.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     DataIdentity, Node, NodeId, RecordedVolume, Service, TaskState, VolumeFault, VolumeRecord, VolumeReport,
@@ -57,8 +58,8 @@ fn is_required(tables: &Tables, record: &VolumeRecord) -> bool {
 }
 
 /// Returns what a node must know to check its volumes and to keep them from a prune, also without a manager.
-pub(crate) fn recorded_on(tables: &Tables, node: NodeId) -> SortedMap<String, RecordedVolume> {
-    let mut volumes: SortedMap<String, RecordedVolume> = SortedMap::new();
+pub(crate) fn recorded_on(tables: &Tables, node: NodeId) -> BTreeMap<String, RecordedVolume> {
+    let mut volumes: BTreeMap<String, RecordedVolume> = BTreeMap::new();
     for record in tables.node_volume_records(node).filter(|record| record.user.is_some()) {
         let volume = volumes.entry(record.name.clone()).or_default();
         volume.is_in_use = volume.is_in_use || is_in_use(tables, record);

@@ -3,11 +3,11 @@
 //!
 //! Placement and moves depend on this. `backups` decides when copies are made and used.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     CONFINED, Labels, Node, NodeDescription, NodeId, NodeState, Protection, Service, ServiceSpec, Switch, Task,
@@ -162,7 +162,7 @@ impl<'a> ProtectedSlot<'a> {
 
     /// Returns the trees that the next tasks need. A volume that they only read belongs to the slot that writes it, if any.
     pub(crate) fn trees(&self) -> Vec<Tree> {
-        let mut trees = SortedSet::new();
+        let mut trees = BTreeSet::new();
         for (index, next) in self.slots.next.iter().enumerate() {
             self.add_volumes(next, &mut trees);
             // The binds of the record's own slot have the same names with and without a group.
@@ -172,7 +172,7 @@ impl<'a> ProtectedSlot<'a> {
         trees.into_iter().collect()
     }
 
-    fn add_volumes(&self, next: &Task, trees: &mut SortedSet<Tree>) {
+    fn add_volumes(&self, next: &Task, trees: &mut BTreeSet<Tree>) {
         for mount in local_mounts(&next.spec) {
             let name = mount.name(next);
             let is_shared = || self.tables.named_volume_records(&name).any(|volume| self.is_used_by_other(volume));
@@ -184,7 +184,7 @@ impl<'a> ProtectedSlot<'a> {
         }
     }
 
-    fn add_binds(&self, next: &Task, owner: &str, trees: &mut SortedSet<Tree>) {
+    fn add_binds(&self, next: &Task, owner: &str, trees: &mut BTreeSet<Tree>) {
         let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else { return };
         // Only for a deployer's job does the node check that a deployer's path is no symlink.
         if labels.contains_key(CONFINED) && !self.labels.is_some_and(|own| own.contains_key(CONFINED)) {

@@ -1,8 +1,8 @@
 //! Reads the volume records: where a slot's data is, and what data a node holds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Id, NodeId, Task, TaskId, TaskState, Timestamp, VolumeRecord, VolumeUser};
 
 use super::upgrade;
@@ -66,7 +66,7 @@ pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records
     if own.any(|record| has_data(record) && tables.node(record.node).is_some()) {
         return Vec::new();
     }
-    let mut nodes = SortedSet::new();
+    let mut nodes = BTreeSet::new();
     let copies = tables.named_volume_records(name).filter(|record| has_data(record) && nodes.insert(record.node));
     let is_used = |copy: &VolumeRecord| {
         tables.copy_records(copy.node, name).any(|record| has_data(record) && is_in_use(tables, record))
@@ -120,7 +120,7 @@ pub(crate) fn is_user(record: &VolumeRecord, task: &Task) -> bool {
 
 /// Returns the data that replicated services and jobs have only on these nodes. A global service's volumes are not
 /// included, because each of its tasks has its own by design.
-pub(crate) fn service_data_on(tables: &Tables, nodes: &SortedSet<NodeId>) -> Records {
+pub(crate) fn service_data_on(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Records {
     let records = nodes.iter().flat_map(|node| on_node(tables, *node));
     records.filter(|record| is_service_data(tables, record)).collect()
 }

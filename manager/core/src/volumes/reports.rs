@@ -4,7 +4,8 @@
 //! task status or move report. So when the store shows that a task or a move has ended, the node's last report
 //! includes every volume that it created.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Id, Meta, Node, NodeId, NodeState, VolumeRecord, VolumeRecordId, VolumeReport, VolumeStorage,
@@ -22,9 +23,9 @@ use crate::store::mounts::has_local_volumes;
 /// The last report of each node in its current session.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedVolumes {
-    reports: SortedMap<NodeId, VolumeReport>,
+    reports: BTreeMap<NodeId, VolumeReport>,
     /// The nodes that have reported having no volumes, so that their later ones are new.
-    started_empty: SortedSet<NodeId>,
+    started_empty: BTreeSet<NodeId>,
 }
 
 impl ReportedVolumes {

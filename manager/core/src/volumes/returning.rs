@@ -4,9 +4,9 @@
 //! before. This is allowed, because it is how a user undoes a wrong `--use-checkout`. But a stack's rollback prints a
 //! warning, and the service does not start on an empty directory if the earlier one has been moved away.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 
 use super::anonymous;
@@ -21,7 +21,7 @@ struct Switch<'a> {
 /// Adapts the `earlier` spec, to which a service returns.
 pub(crate) fn keep_data(current: &ServiceSpec, earlier: &mut ServiceSpec) {
     anonymous::keep_volumes(current, earlier);
-    let had_data: SortedSet<String> = switches(current, earlier).iter().map(|it| it.earlier.to_owned()).collect();
+    let had_data: BTreeSet<String> = switches(current, earlier).iter().map(|it| it.earlier.to_owned()).collect();
     for mount in &mut earlier.task.container.mounts {
         if let MountKind::Bind { source, options } = &mut mount.kind
             && had_data.contains(source)

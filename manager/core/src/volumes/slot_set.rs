@@ -1,8 +1,8 @@
 //! The slots whose data is moved, copied and replaced together: one slot, or every slot of a group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Id, NodeId, ServiceId, Task, VolumeRecord};
 
 use super::groups::Group;
@@ -27,7 +27,7 @@ impl SlotSet {
         for name in &set.members {
             let service = tables.service_named(name).map_or(ServiceId::from_random(0), |service| service.id);
             let users = tables.service_volume_records(name).filter_map(|record| record.user.as_ref());
-            let mut slots: SortedSet<u64> = users.map(|user| user.slot).chain([1]).collect();
+            let mut slots: BTreeSet<u64> = users.map(|user| user.slot).chain([1]).collect();
             slots.extend(tables.service_tasks(service).filter(|task| is_live(task)).map(|task| task.slot));
             slots.retain(|slot| *slot > 0 && (*name != next.service_name || *slot != next.slot));
             set.next.extend(slots.into_iter().map(|slot| next_task(tables, service, name, slot)));
@@ -61,7 +61,7 @@ impl SlotSet {
 /// a stack count as one group on each node, because they may be deployed again.
 pub(crate) fn members(tables: &Tables, service: &str) -> Vec<String> {
     let home = tables.home_of(service);
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     match (tables.service_named(service), home) {
         (Some(own), _) if own.spec.has_home() => {
             let group = Group::of(tables, service);

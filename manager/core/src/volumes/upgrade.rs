@@ -3,9 +3,9 @@
 //! Records need format version 6 on every manager. Until then they cannot be stored, and readers get the records that
 //! this module would build.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Id, Meta, NodeId, STACK_LABEL, Task, TaskState, VolumeRecord, VolumeRecordId, VolumeUser};
 
@@ -34,13 +34,13 @@ pub(super) fn records_from_slots_of<'a>(
     tasks: impl Iterator<Item = &'a Arc<Task>>,
 ) -> Vec<Arc<VolumeRecord>> {
     let with_volumes = tasks.filter(|task| has_local_volumes(&task.spec));
-    let slots: SortedSet<SlotKey> = with_volumes.map(|task| (task.service, Slot::of(task))).collect();
+    let slots: BTreeSet<SlotKey> = with_volumes.map(|task| (task.service, Slot::of(task))).collect();
     slots.into_iter().flat_map(|slot| records_from_tasks(tables, slot)).collect()
 }
 
 /// Returns a record for each volume of a slot, on the node of the last task that had it.
 pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<VolumeRecord>> {
-    let mut records: SortedMap<String, VolumeRecord> = SortedMap::new();
+    let mut records: BTreeMap<String, VolumeRecord> = BTreeMap::new();
     for task in tables.slot_tasks(slot).into_iter().filter(|task| may_have_written(task)) {
         let Some(node) = task.node else { continue };
         for mount in local_mounts(&task.spec) {

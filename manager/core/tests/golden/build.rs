@@ -1,9 +1,9 @@
 //! Builds a store from the lines of a script, and runs reconcilers on it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_manager_core::limits::PLAN_STEPS;
 use shoal_manager_core::plan::{Plan, Step};
 use shoal_manager_core::reconcile::allocator::{self, AllocatorCursor};
@@ -35,7 +35,7 @@ pub(crate) struct Fixture {
     leader: LeaderView,
     now: Timestamp,
     /// The script's name for each ID.
-    names: SortedMap<String, String>,
+    names: BTreeMap<String, String>,
     count: u128,
 }
 
@@ -74,7 +74,7 @@ impl Fixture {
             restored_at: None,
             routes: Default::default(),
         });
-        Self { pending_state, leader: LeaderView::default(), now, names: SortedMap::new(), count: 0 }
+        Self { pending_state, leader: LeaderView::default(), now, names: BTreeMap::new(), count: 0 }
     }
 
     /// Executes one line and returns its output.
@@ -207,7 +207,7 @@ impl Fixture {
                 .then(|| ManagerStatus { raft_id: u64::try_from(self.count).unwrap_or(0), address: String::new() }),
             data_path_address: String::new(),
             ingress_address: words.get("ingress").and_then(|text| text.parse().ok()),
-            attachments: SortedMap::new(),
+            attachments: BTreeMap::new(),
             has_recorded_volumes: false,
         });
         Ok(())

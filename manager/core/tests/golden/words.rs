@@ -1,22 +1,21 @@
 //! Parses a script line of the form `verb name key=value ...`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-use shoal_collections::SortedMap;
 
 /// A parsed line.
 pub(crate) struct Words<'a> {
     pub(crate) verb: &'a str,
     pub(crate) name: &'a str,
     plain: Vec<&'a str>,
-    values: SortedMap<&'a str, Vec<&'a str>>,
+    values: BTreeMap<&'a str, Vec<&'a str>>,
 }
 
 impl<'a> Words<'a> {
     pub(crate) fn new(line: &'a str) -> Self {
         let mut words = line.split_whitespace();
         let (verb, name) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let mut values: SortedMap<&str, Vec<&str>> = SortedMap::new();
+        let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         let mut plain = Vec::new();
         for word in words {
             match word.split_once('=') {

@@ -1,8 +1,8 @@
 //! Tests of control API requests and worker reports: the service lifecycle, acknowledgements, and manager restarts.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_manager_core::{Answer, ControlPlane, Input, PlaneConfig, RequestId, Restored, SnapshotRecord};
 use shoal_proto::model::{
     ControlErrorKind, ControlReply, ControlRequest, HealthCheck, HostState, Labels, LocalNetwork, LogDriver,
@@ -140,7 +140,7 @@ fn verification_reports_each_nodes_result_or_timeout() {
     };
     let respond = |host: &mut Host, digest: u64, outcome| {
         let (number, revision) = (host.last_verification.unwrap(), host.last_revision);
-        let verification = Verification { number, revision, digest, outcome, traffic: SortedMap::new() };
+        let verification = Verification { number, revision, digest, outcome, traffic: BTreeMap::new() };
         host.input(Input::Verified { node: node(), session: SESSION, verification });
     };
     let state = |host: &mut Host, number: u64| {

@@ -1,8 +1,8 @@
 //! Creating and removing objects leaks nothing: no address, port, subnet, VXLAN ID or record.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     ControlReply, ControlRequest, Labels, NetworkAttachmentSpec, NetworkId, NetworkSpec, TaskState,
 };
@@ -19,7 +19,7 @@ fn cycles() -> usize {
 #[derive(Debug, PartialEq)]
 struct Allocations {
     objects: [usize; 4],
-    addresses: SortedMap<NetworkId, usize>,
+    addresses: BTreeMap<NetworkId, usize>,
 }
 
 impl Allocations {

@@ -1,10 +1,10 @@
 //! The test harness: a control plane, an in-memory disk, and one worker.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::{PendingState, StoreSnapshot};
 use shoal_manager_core::{
     AddressRecords, Answer, ControlPlane, DriverRequest, Input, NewSwarm, Output, PlaneConfig, RequestId, Restored,
@@ -25,14 +25,14 @@ pub(crate) struct Host {
     pub(crate) replies: Vec<(RequestId, Result<Answer, ControlError>)>,
     pub(crate) assignments: AssignmentSet,
     /// The secrets and configs that the worker has received.
-    pub(crate) secrets: SortedMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>,
+    pub(crate) secrets: BTreeMap<SecretOrConfigId, Arc<SecretOrConfigAssignment>>,
     pub(crate) routes: RouteTable,
     /// The requests made to secret drivers.
     pub(crate) driver_requests: Vec<DriverRequest>,
     /// The last update of DNS, with its start.
     pub(crate) address_records: Option<(Timestamp, AddressRecords)>,
     /// The last image plan of each node.
-    pub(crate) image_plans: SortedMap<NodeId, ImagePlan>,
+    pub(crate) image_plans: BTreeMap<NodeId, ImagePlan>,
     /// The last revision that the worker received.
     pub(crate) last_revision: Revision,
     /// The number of the last verification request.
@@ -70,11 +70,11 @@ impl Host {
             disk,
             replies: Vec::new(),
             assignments: AssignmentSet::default(),
-            secrets: SortedMap::new(),
+            secrets: BTreeMap::new(),
             driver_requests: Vec::new(),
             address_records: None,
             routes: RouteTable::default(),
-            image_plans: SortedMap::new(),
+            image_plans: BTreeMap::new(),
             last_revision: Revision(0),
             last_verification: None,
             is_slow: false,
@@ -185,12 +185,7 @@ impl Host {
                         self.assignments.apply(diff);
                         self.last_revision = revision;
                         if !self.is_slow {
-                            inputs.push(Input::Applied {
-                                node: to,
-                                session,
-                                revision,
-                                open_requests: SortedSet::new(),
-                            });
+                            inputs.push(Input::Applied { node: to, session, revision, open_requests: BTreeSet::new() });
                         }
                     }
                     _ => {}
@@ -210,7 +205,7 @@ impl Host {
             node: node(),
             session: SESSION,
             revision: self.last_revision,
-            open_requests: SortedSet::new(),
+            open_requests: BTreeSet::new(),
         });
     }
 

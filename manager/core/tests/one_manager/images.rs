@@ -1,9 +1,9 @@
 //! Tests of the leader's answers to image requests, its grants, and its choice of spare copies.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -130,7 +130,7 @@ fn no_node_waits_for_the_download_of_one_that_does_not_listen() {
 fn a_failed_peer_leads_to_another_then_to_the_registry() {
     let mut host = swarm(3, ServiceMode::Global);
     (0..2).for_each(|number| hold(&mut host, number, true));
-    let (mut request, mut sources) = (ImageRequest::default(), SortedSet::new());
+    let (mut request, mut sources) = (ImageRequest::default(), BTreeSet::new());
     for _ in 0..2 {
         report(&mut host, 2, &[], Some(request.clone()));
         let source = (0..2).find(|number| answer(&host, 2) == format!("w{number}")).unwrap();
@@ -178,7 +178,7 @@ fn a_new_leader_waits_for_every_report() {
     (0..3).for_each(|number| connect(&mut host, number, "x86_64"));
     ask(&mut host, 1);
     report(&mut host, 2, &[], Some(ImageRequest { skips_registry: true, ..ImageRequest::default() }));
-    assert_eq!(host.image_plans, SortedMap::new(), "no node is sent to the registry, refused or released");
+    assert_eq!(host.image_plans, BTreeMap::new(), "no node is sent to the registry, refused or released");
     hold(&mut host, 0, false);
     assert_eq!([answer(&host, 1), answer(&host, 2)], ["w0", "w0"]);
 }
@@ -210,7 +210,7 @@ fn two_nodes_keep_the_image_and_the_rollback_image_until_they_are_pushed() {
 fn a_node_keeps_the_image_of_a_sleeping_service_although_a_registry_has_it() {
     let mut host = swarm(2, ServiceMode::Replicated { replicas: 0 });
     host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, ..description() });
-    let empty = ImageReport { held: Some(SortedMap::new()), ..ImageReport::default() };
+    let empty = ImageReport { held: Some(BTreeMap::new()), ..ImageReport::default() };
     host.input(Input::Images { node: node(), session: SESSION, report: empty });
     hold(&mut host, 0, true);
     report(&mut host, 1, &[], None);
@@ -251,7 +251,7 @@ fn the_images_of_mounts_are_granted_and_kept_like_the_task_s_own() {
         let error = update(&mut host, mounts.clone()).unwrap_err();
         assert!(error.message.contains("requires format version 13"), "{}", error.message);
         host.open_with(NodeDescription { format_version: FormatVersion::CURRENT, peer_address: None, ..description() });
-        let empty = ImageReport { held: Some(SortedMap::new()), ..ImageReport::default() };
+        let empty = ImageReport { held: Some(BTreeMap::new()), ..ImageReport::default() };
         host.input(Input::Images { node: node(), session: SESSION, report: empty });
         update(&mut host, Vec::new()).unwrap();
         update(&mut host, mounts).unwrap();

@@ -568,7 +568,7 @@ fn each_lasting_fault_has_its_rule() {
         "route_certificate_problem a.com",
         "channel_failing ops",
     ];
-    assert_eq!(shoal_collections::SortedSet::from_iter(found), expected.map(str::to_owned).into());
+    assert_eq!(std::collections::BTreeSet::from_iter(found), expected.map(str::to_owned).into());
 }
 
 #[test]

@@ -154,7 +154,7 @@ fn interrupted_publication_resumes_after_its_last_line() {
     state.record_line(id(1), TaskId::from_random(1), Timestamp(170), now);
     state.end_publication(id(1), false, now);
     let resume =
-        LogResume { started_at: Timestamp(100), after: SortedMap::from([(TaskId::from_random(1), Timestamp(169))]) };
+        LogResume { started_at: Timestamp(100), after: BTreeMap::from([(TaskId::from_random(1), Timestamp(169))]) };
     assert_eq!(state.step(now), [SubscriptionAction::Request { node: id(1), resume: Some(resume) }]);
     for _ in 1..LOG_ATTEMPTS {
         assert!(state.begin_publication(id(1)));
@@ -180,7 +180,7 @@ fn following_requests_logs_from_new_and_returning_nodes() {
     assert_eq!((&actions[0], text(&actions).len()), (&request(1), 1));
     let fresh = |n| SubscriptionAction::Request {
         node: id(n),
-        resume: Some(LogResume { started_at: Timestamp(100), after: SortedMap::new() }),
+        resume: Some(LogResume { started_at: Timestamp(100), after: BTreeMap::new() }),
     };
     state.update_task(&task(3, 3, TaskState::Assigned), now);
     assert_eq!(state.step(now), [fresh(3)], "all lines of a new task are requested");

@@ -1,11 +1,11 @@
 //! Fake workers that run no containers. Each finds the leader as a real worker does, keeps a session with it, and
 //! reports its assignments as applied immediately.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use shoal_collections::SortedMap;
 use shoal_manager::tls::NodeTls;
 use shoal_proto::grpc::manager_frame::Kind;
 use shoal_proto::model::{NodeDescription, TaskId, TaskReport, TaskState, TaskStatus};
@@ -56,7 +56,7 @@ struct FakeWorker {
     totals: Arc<watch::Sender<WorkerTotals>>,
     /// The state that tasks should report.
     target_state: watch::Receiver<TaskState>,
-    tasks: SortedMap<TaskId, TaskState>,
+    tasks: BTreeMap<TaskId, TaskState>,
     is_routing: bool,
 }
 
@@ -86,7 +86,7 @@ impl FakeWorkers {
                 managers: managers.clone(),
                 totals: totals.clone(),
                 target_state: target_receiver.clone(),
-                tasks: SortedMap::new(),
+                tasks: BTreeMap::new(),
                 is_routing: false,
             };
             runtime.spawn(worker.run());

@@ -1,9 +1,9 @@
 //! Measures snapshots and a manager join in a swarm with a million tasks.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
-use shoal_collections::SortedSet;
 use shoal_manager::tls::wall_clock;
 use shoal_manager::wal::{FileLog, LogStore};
 use shoal_manager_core::store::{PendingState, StoreSnapshot};
@@ -82,7 +82,7 @@ async fn grow(swarm: &Swarm, host: &mut Host) {
 }
 
 /// Returns the names of the snapshot files on a manager's disk.
-fn snapshots(host: &Host) -> SortedSet<OsString> {
+fn snapshots(host: &Host) -> BTreeSet<OsString> {
     let files =
         std::fs::read_dir(host.directory.path().join("swarm/raft")).unwrap().map(|file| file.unwrap().file_name());
     files

@@ -1,11 +1,11 @@
 //! The backend trait for `POST /build`.
 
+use std::collections::BTreeMap;
 use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_async_trait::async_trait;
-use shoal_collections::SortedMap;
 
 use crate::ApiError;
 use crate::types::{AuthConfig, HostConfig, ProgressMessage};
@@ -46,9 +46,9 @@ pub struct BuildQuery {
     pub id: String,
     pub session: String,
     /// The type and the options of each output of a build with a session.
-    pub outputs: Vec<(String, SortedMap<String, String>)>,
+    pub outputs: Vec<(String, BTreeMap<String, String>)>,
     /// A URL or `docker-image://IMAGE` for each named context.
-    pub contexts: SortedMap<String, String>,
+    pub contexts: BTreeMap<String, String>,
     /// The Dockerfile's name in error messages, if it differs from its path in the context.
     pub dockerfile_name: String,
     pub tags: Vec<String>,
@@ -58,8 +58,8 @@ pub struct BuildQuery {
     pub remote: String,
     pub target: String,
     pub platform: String,
-    pub args: SortedMap<String, String>,
-    pub labels: SortedMap<String, String>,
+    pub args: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     pub cache_from: Vec<String>,
     pub no_cache: bool,
     pub pull: bool,
@@ -69,9 +69,9 @@ pub struct BuildQuery {
     /// The network mode, extra hosts and limits of `RUN` steps.
     pub host_config: HostConfig,
     /// By the registry's host or URL.
-    pub credentials: SortedMap<String, AuthConfig>,
+    pub credentials: BTreeMap<String, AuthConfig>,
     /// Values by ID.
-    pub secrets: SortedMap<String, Vec<u8>>,
+    pub secrets: BTreeMap<String, Vec<u8>>,
 }
 
 /// Leaves out the arguments and secrets.

@@ -1,12 +1,13 @@
 //! The handlers of `POST /build` and `POST /build/cancel`.
 
+use std::collections::BTreeMap;
+
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use shoal_collections::SortedMap;
 
 use super::app::App;
 use super::call::Call;
@@ -30,7 +31,7 @@ struct Output {
     #[serde(rename = "Type")]
     kind: String,
     #[serde(rename = "Attrs")]
-    options: Option<SortedMap<String, String>>,
+    options: Option<BTreeMap<String, String>>,
 }
 
 /// Responds without waiting for the first message. A quiet build has none until it ends, and only a response that has
@@ -60,7 +61,7 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
     let text = |name| params.text(name).to_owned();
     let number = |name| params.number(name).map(Option::unwrap_or_default);
     // The client sends null for `--build-arg NAME` if its environment lacks the variable. The default then applies.
-    let args: SortedMap<String, Option<String>> = json(params, "buildargs")?;
+    let args: BTreeMap<String, Option<String>> = json(params, "buildargs")?;
     let client = match params.text("version") {
         _ if params.flag("shoal.client") => BuildClient::Shoal,
         "2" => BuildClient::BuildKit,
@@ -141,10 +142,10 @@ fn header(headers: &HeaderMap, name: &str) -> Option<Option<Vec<u8>>> {
 }
 
 /// The error does not quote the header, which holds secrets.
-fn secrets(headers: &HeaderMap) -> Result<SortedMap<String, Vec<u8>>, ApiError> {
-    let Some(json) = header(headers, "x-shoal-build-secrets") else { return Ok(SortedMap::new()) };
-    let encoded = json.and_then(|json| serde_json::from_slice::<SortedMap<String, String>>(&json).ok());
-    let decode_all = |encoded: SortedMap<String, String>| {
+fn secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Vec<u8>>, ApiError> {
+    let Some(json) = header(headers, "x-shoal-build-secrets") else { return Ok(BTreeMap::new()) };
+    let encoded = json.and_then(|json| serde_json::from_slice::<BTreeMap<String, String>>(&json).ok());
+    let decode_all = |encoded: BTreeMap<String, String>| {
         encoded.into_iter().map(|(id, value)| Some((id, STANDARD.decode(value).ok()?))).collect()
     };
     encoded.and_then(decode_all).ok_or_else(|| {

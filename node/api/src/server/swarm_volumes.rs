@@ -1,7 +1,8 @@
 //! Handlers for the volumes that the nodes list, the managers' records of them, and the two combined.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_syntax::access::Right;
 
 use super::app::App;
@@ -101,7 +102,7 @@ pub(super) fn node_of_copy(call: &Call) -> Result<&str, ApiError> {
 /// Attaches each record to its copy, and adds the copies that no node listed. If `adds_nodes`, that includes those on
 /// nodes that are not in the list.
 fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_nodes: bool) {
-    let mut by_node: SortedMap<String, Vec<VolumeRecord>> = SortedMap::new();
+    let mut by_node: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
     for record in records {
         by_node.entry(record.node_id.clone()).or_default().push(record);
     }
@@ -118,11 +119,11 @@ fn add_records(nodes: &mut Vec<NodeVolumes>, records: Vec<VolumeRecord>, adds_no
         add_to_node(&mut node, records);
         nodes.push(node);
     }
-    nodes.indirect_sort_by(|left, right| left.hostname.cmp(&right.hostname));
+    nodes.sort_by(|left, right| left.hostname.cmp(&right.hostname));
 }
 
 fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
-    let mut by_name: SortedMap<String, Vec<VolumeRecord>> = SortedMap::new();
+    let mut by_name: BTreeMap<String, Vec<VolumeRecord>> = BTreeMap::new();
     for record in records {
         by_name.entry(record.name.clone()).or_default().push(record);
     }
@@ -133,7 +134,7 @@ fn add_to_node(node: &mut NodeVolumes, records: Vec<VolumeRecord>) {
         let driver = "local".to_owned();
         node.volumes.push(NodeVolume { name, driver, records, unlisted: true, ..NodeVolume::default() });
     }
-    node.volumes.indirect_sort_by(|left, right| left.name.cmp(&right.name));
+    node.volumes.sort_by(|left, right| left.name.cmp(&right.name));
 }
 
 fn is_match(filters: &Filters, volume: &NodeVolume) -> bool {

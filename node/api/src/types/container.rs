@@ -1,7 +1,8 @@
 //! Responses of container list and inspect.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::container_config::{ContainerConfig, HostConfig, PortBinding};
 use super::json::unset;
@@ -62,7 +63,7 @@ pub struct SummaryHostConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SummaryNetworkSettings {
-    pub networks: SortedMap<String, EndpointSettings>,
+    pub networks: BTreeMap<String, EndpointSettings>,
 }
 
 /// One of a container's mounts.
@@ -191,6 +192,6 @@ pub struct ContainerNetworkSettings {
     pub global_ipv6_prefix_len: u8,
     pub mac_address: String,
     /// Keyed like `80/tcp`. A port that is exposed but not published has no bindings.
-    pub ports: SortedMap<String, Option<Vec<PortBinding>>>,
-    pub networks: SortedMap<String, EndpointSettings>,
+    pub ports: BTreeMap<String, Option<Vec<PortBinding>>>,
+    pub networks: BTreeMap<String, EndpointSettings>,
 }

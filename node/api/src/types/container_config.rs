@@ -1,9 +1,10 @@
 //! A container's requested configuration.
 
+use std::collections::BTreeMap;
+
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use shoal_collections::SortedMap;
 
 use super::StringMap;
 use super::container_devices::{DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice};
@@ -24,7 +25,7 @@ pub struct ContainerConfig {
     pub attach_stderr: bool,
     /// `80/tcp`.
     #[serde(skip_serializing_if = "unset")]
-    pub exposed_ports: SortedMap<String, Empty>,
+    pub exposed_ports: BTreeMap<String, Empty>,
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
@@ -37,7 +38,7 @@ pub struct ContainerConfig {
     pub args_escaped: bool,
     /// The image reference as the user gave it.
     pub image: String,
-    pub volumes: Option<SortedMap<String, Empty>>,
+    pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     #[serde(deserialize_with = "words")]
     pub entrypoint: Option<Vec<String>>,
@@ -67,7 +68,7 @@ pub struct HostConfig {
     pub container_id_file: String,
     pub log_config: LogConfig,
     pub network_mode: String,
-    pub port_bindings: SortedMap<String, Vec<PortBinding>>,
+    pub port_bindings: BTreeMap<String, Vec<PortBinding>>,
     pub restart_policy: RestartPolicyConfig,
     pub auto_remove: bool,
     pub volume_driver: String,

@@ -1,7 +1,8 @@
 //! Request and response types for creating, updating, waiting for and connecting containers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::container_config::{ContainerConfig, HostConfig};
 use super::json::unset;
@@ -41,7 +42,7 @@ impl From<CreateBody> for ContainerCreateRequest {
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkingConfig {
     /// Keyed by network name or ID.
-    pub endpoints_config: SortedMap<String, EndpointSettings>,
+    pub endpoints_config: BTreeMap<String, EndpointSettings>,
 }
 
 /// The response to `POST /containers/create`.

@@ -1,14 +1,15 @@
 //! The `filters` parameter of list requests: a set of values for each key. An object must match every key, and any one
 //! of a key's values.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::Value;
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::StringMap;
 
 /// Filters of a list request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filters(SortedMap<String, SortedSet<String>>);
+pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
 /// A filter is invalid. The messages follow Docker's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +47,7 @@ impl Filters {
             return Ok(Self::default());
         }
         let malformed = |reason: String| FilterError::Malformed { reason };
-        let object: SortedMap<String, Value> = serde_json::from_str(text).map_err(|e| malformed(e.to_string()))?;
+        let object: BTreeMap<String, Value> = serde_json::from_str(text).map_err(|e| malformed(e.to_string()))?;
         let mut filters = Self::default();
         for (key, filter) in object {
             let values = match filter {
@@ -69,7 +70,7 @@ impl Filters {
     /// Serializes the filters in the map form.
     #[must_use]
     pub fn to_json(&self) -> String {
-        let object: SortedMap<&str, SortedMap<&str, bool>> = self
+        let object: BTreeMap<&str, BTreeMap<&str, bool>> = self
             .0
             .iter()
             .map(|(key, values)| (key.as_str(), values.iter().map(|value| (value.as_str(), true)).collect()))

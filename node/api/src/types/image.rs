@@ -1,7 +1,8 @@
 //! Types for local images and registry lookups.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::container::GraphDriver;
 use super::container_spec::HealthConfig;
@@ -77,13 +78,13 @@ pub struct ImageConfig {
     pub user: String,
     /// `80/tcp`.
     #[serde(skip_serializing_if = "unset")]
-    pub exposed_ports: SortedMap<String, Empty>,
+    pub exposed_ports: BTreeMap<String, Empty>,
     pub env: Option<Vec<String>>,
     pub entrypoint: Option<Vec<String>>,
     pub cmd: Option<Vec<String>>,
     #[serde(skip_serializing_if = "unset")]
     pub healthcheck: Option<HealthConfig>,
-    pub volumes: Option<SortedMap<String, Empty>>,
+    pub volumes: Option<BTreeMap<String, Empty>>,
     pub working_dir: String,
     pub labels: StringMap,
     #[serde(skip_serializing_if = "unset")]

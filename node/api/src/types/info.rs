@@ -1,7 +1,8 @@
 //! Types for `GET /info`, which describes the daemon and its host.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::json::unset;
 use super::swarm::SwarmInfo;
@@ -72,7 +73,7 @@ pub struct SystemInfo {
     /// Shoal extension: the newest format version that the daemon supports.
     #[serde(skip_serializing_if = "unset")]
     pub format_version: u32,
-    pub runtimes: SortedMap<String, RuntimeInfo>,
+    pub runtimes: BTreeMap<String, RuntimeInfo>,
     pub default_runtime: String,
     pub swarm: SwarmInfo,
     pub live_restore_enabled: bool,
@@ -125,7 +126,7 @@ pub struct PluginsInfo {
 pub struct RegistryConfig {
     #[serde(rename = "InsecureRegistryCIDRs")]
     pub insecure_registry_cidrs: Vec<String>,
-    pub index_configs: SortedMap<String, IndexConfig>,
+    pub index_configs: BTreeMap<String, IndexConfig>,
     pub mirrors: Option<Vec<String>>,
 }
 

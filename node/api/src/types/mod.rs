@@ -156,7 +156,7 @@ pub use volume_files::{
 };
 pub use volume_records::{VolumeForgetResponse, VolumeRecord};
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 /// Labels, driver options and other string maps.
-pub type StringMap = SortedMap<String, String>;
+pub type StringMap = BTreeMap<String, String>;

@@ -1,7 +1,8 @@
 //! Types for networks and container endpoints.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::json::unset;
 use super::{StringMap, Timestamp};
@@ -28,7 +29,7 @@ pub struct NetworkResource {
     pub config_from: ConfigReferenceName,
     pub config_only: bool,
     /// Keyed by container ID. Empty in list responses.
-    pub containers: SortedMap<String, EndpointResource>,
+    pub containers: BTreeMap<String, EndpointResource>,
     pub options: StringMap,
     pub labels: StringMap,
     /// Nodes that have the network.
@@ -36,7 +37,7 @@ pub struct NetworkResource {
     pub peers: Vec<NetworkPeer>,
     /// Keyed by service name. Set only with `verbose`.
     #[serde(skip_serializing_if = "unset")]
-    pub services: SortedMap<String, NetworkService>,
+    pub services: BTreeMap<String, NetworkService>,
 }
 
 /// A service on a network.

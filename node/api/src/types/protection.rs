@@ -1,7 +1,8 @@
 //! Responses of the endpoints for backups and standby copies.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::{MoveProgress, Timestamp};
 
@@ -25,9 +26,9 @@ pub struct Protection {
     pub standby_node: String,
     pub standby: Option<RecoveryPoint>,
     /// The keys are `check`, `backup`, `verify`, `standby`, `restore` and `failover`.
-    pub running: SortedMap<String, RunningActivity>,
+    pub running: BTreeMap<String, RunningActivity>,
     /// How each of them ended last.
-    pub last: SortedMap<String, EndedActivity>,
+    pub last: BTreeMap<String, EndedActivity>,
     pub problems: Vec<String>,
 }
 

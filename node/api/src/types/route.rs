@@ -1,7 +1,8 @@
 //! HTTP routes, their certificates, their traffic and their access log.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::Timestamp;
 
@@ -36,7 +37,7 @@ pub struct Route {
     /// The service has no task until a request arrives.
     pub asleep: bool,
     /// The `shoal.route.*` labels of the service or the swarm that apply to it, without that prefix and a selector.
-    pub options: SortedMap<String, String>,
+    pub options: BTreeMap<String, String>,
     /// Set while its host is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<RoutePause>,
@@ -111,7 +112,7 @@ pub struct ProxyNode {
 }
 
 /// One node's traffic, by service and then by the route's URL or the task's name.
-pub type NodeTraffic = SortedMap<String, SortedMap<String, RouteTraffic>>;
+pub type NodeTraffic = BTreeMap<String, BTreeMap<String, RouteTraffic>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -121,7 +122,7 @@ pub struct AccessLogRequest {
     /// How many of the latest requests a node without a cursor returns.
     pub tail: Option<usize>,
     /// The cursors of earlier responses, by node ID.
-    pub after: SortedMap<String, u64>,
+    pub after: BTreeMap<String, u64>,
     pub selection: AccessLogSelection,
 }
 
@@ -132,12 +133,12 @@ pub struct AccessLogSelection {
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     /// Codes such as `404`, or classes such as `5xx`.
-    pub status: SortedSet<String>,
+    pub status: BTreeSet<String>,
     /// The beginning of the path.
     pub path: String,
     /// An address or a subnet.
     pub client: String,
-    pub services: Option<SortedSet<String>>,
+    pub services: Option<BTreeSet<String>>,
 }
 
 /// Asks one node for the last `tail` selected requests after the cursor `after`.

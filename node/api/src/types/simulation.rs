@@ -1,8 +1,9 @@
 //! The request that `shoal simulate` writes to the stdin of `shoald simulate`, and the result that it reads from its
 //! stdout. This is not an API endpoint, and needs no daemon or swarm.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::json::unset;
 use super::{NetworkCreateRequest, ServiceSpec, StringMap, TaskExplanation};
@@ -91,7 +92,7 @@ pub struct SimulatedService {
     #[serde(skip_serializing_if = "unset")]
     pub update_lasts: i64,
     /// Number of running tasks per node.
-    pub hosts: SortedMap<String, u64>,
+    pub hosts: BTreeMap<String, u64>,
     /// Tasks that are not running at the end, with one entry per group that has the same explanation.
     pub waiting: Vec<TaskExplanation>,
 }

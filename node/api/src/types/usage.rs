@@ -1,7 +1,8 @@
 //! Types for container stats, process lists, disk usage and prune results.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::image::{ImageDeleteItem, ImageSummary};
 use super::json::unset;
@@ -23,7 +24,7 @@ pub struct ContainerStats {
     pub blkio_stats: BlkioStats,
     /// Keyed by interface. Absent if the container has no interfaces of its own.
     #[serde(skip_serializing_if = "unset")]
-    pub networks: SortedMap<String, InterfaceStats>,
+    pub networks: BTreeMap<String, InterfaceStats>,
     /// Windows only.
     pub num_procs: u32,
     /// Windows only.
@@ -73,7 +74,7 @@ pub struct MemoryStats {
     pub max_usage: u64,
     /// The cgroup's `memory.stat`. Clients subtract `inactive_file`, the reclaimable page cache, from `usage`.
     #[serde(skip_serializing_if = "unset")]
-    pub stats: SortedMap<String, u64>,
+    pub stats: BTreeMap<String, u64>,
     /// The host's memory when the container has no limit.
     #[serde(skip_serializing_if = "unset")]
     pub limit: u64,

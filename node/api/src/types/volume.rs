@@ -1,7 +1,8 @@
 //! Types for local volumes and cluster volumes.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::json::unset;
 use super::{Empty, NodeAvailability, StringMap, Timestamp, Version};
@@ -23,7 +24,7 @@ pub struct Volume {
     pub scope: String,
     /// What a volume plugin reports. For a cluster volume, the `Error` key holds the CSI plugin's last error.
     #[serde(skip_serializing_if = "unset")]
-    pub status: SortedMap<String, serde_json::Value>,
+    pub status: BTreeMap<String, serde_json::Value>,
     #[serde(skip_serializing_if = "unset")]
     pub usage_data: Option<VolumeUsage>,
 }

@@ -2,8 +2,9 @@
 //!
 //! A path in a volume is relative to its root, and has no `.` or `..`. The empty path is the root. No symlink is followed.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 
 use super::Timestamp;
 use super::json::unset;
@@ -66,7 +67,7 @@ pub struct FileStatResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovered_at: Option<Timestamp>,
     /// By path. A path that does not exist, or that is below something other than a directory, has no entry.
-    pub files: SortedMap<String, FileState>,
+    pub files: BTreeMap<String, FileState>,
 }
 
 /// The first line of the body of `PUT /shoal/stacks/{name}/volumes/{volume}/files`. The contents of the new files follow
@@ -106,7 +107,7 @@ pub struct NodeHostPaths {
     #[serde(skip_serializing_if = "unset")]
     pub error: String,
     /// Those that exist. Symlinks are followed, as a bind mount does.
-    pub paths: SortedMap<String, HostPath>,
+    pub paths: BTreeMap<String, HostPath>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

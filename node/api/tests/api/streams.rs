@@ -245,7 +245,7 @@ async fn followed_logs_stream_new_lines() {
     let record = LogRecord {
         stream: OutputStream::Stdout,
         time: Timestamp::ZERO,
-        details: shoal_collections::SortedMap::new(),
+        details: std::collections::BTreeMap::new(),
         line: "later\n".into(),
     };
     server.fake.log_lines.send(record).unwrap();

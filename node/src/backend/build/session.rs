@@ -1,6 +1,7 @@
 //! The client's side of a build with text progress. Most of it comes with the request; `shoal build` adds a session for
 //! SSH agents and named contexts.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -9,7 +10,6 @@ use futures_util::stream::BoxStream;
 use shoal_api::types::AuthConfig;
 use shoal_async_trait::async_trait;
 use shoal_build::{BuildError, Builder, ClientServices, Context, ErrorKind, Session, Source};
-use shoal_collections::SortedMap;
 use shoal_image::RegistryAuth;
 use shoal_proto::model::SensitiveBytes;
 use tokio::net::UnixStream;
@@ -17,7 +17,7 @@ use tokio::net::UnixStream;
 use crate::backend::images::registry_auth;
 
 pub(super) struct RequestServices {
-    pub(super) secrets: SortedMap<String, SensitiveBytes>,
+    pub(super) secrets: BTreeMap<String, SensitiveBytes>,
     pub(super) session: Option<Arc<dyn ClientServices>>,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct RequestSession {
     pub(super) builder: Builder,
     pub(super) context: Arc<Context>,
     pub(super) services: Arc<dyn ClientServices>,
-    pub(super) credentials: SortedMap<String, AuthConfig>,
+    pub(super) credentials: BTreeMap<String, AuthConfig>,
 }
 
 #[async_trait]

@@ -3,8 +3,9 @@
 //! An image that is in no registry is pinned by its ID, and the nodes fetch it from each other. Invariant: while a tag
 //! points to the same image, neither a push nor an outage of the registry changes the digest that its services use.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::AuthConfig;
-use shoal_collections::SortedSet;
 use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference, RegistryAuth};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ContainerSpec, MountKind};
@@ -27,7 +28,7 @@ impl LocalDigests {
     }
 
     /// Returns the digest to use when the registry does not answer. `pinned` has those that services use for the tag.
-    fn fallback(&self, pinned: &SortedSet<Digest>) -> Option<&Digest> {
+    fn fallback(&self, pinned: &BTreeSet<Digest>) -> Option<&Digest> {
         let in_use = self.in_registry.iter().chain([&self.id]).find(|digest| pinned.contains(*digest));
         in_use.or_else(|| match self.in_registry.first() {
             None => Some(&self.id),
@@ -37,7 +38,7 @@ impl LocalDigests {
     }
 
     /// Returns whether the registry's digest is that of this image, which services still know only by its ID.
-    fn is_pinned_by_id(&self, found: &Digest, pinned: &SortedSet<Digest>) -> bool {
+    fn is_pinned_by_id(&self, found: &Digest, pinned: &BTreeSet<Digest>) -> bool {
         self.in_registry.contains(found) && pinned.contains(&self.id) && !pinned.contains(found)
     }
 }
@@ -72,7 +73,7 @@ impl Images {
         let used = services.iter().flat_map(|view| view.service.spec.task.container.images());
         let used = used.filter_map(|image| Reference::parse(image).ok());
         let same_tag = used.filter(|used| (used.name(), used.tag()) == (reference.name(), reference.tag()));
-        let pinned: SortedSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
+        let pinned: BTreeSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
         let digest = match (found, reference.digest()) {
             (Some(found), _) => local.is_pinned_by_id(&found.descriptor.digest, &pinned).then_some(&local.id),
             (None, Some(digest)) => Some(digest),

@@ -23,7 +23,7 @@ fn view(spec: ServiceSpec) -> ServiceView {
 }
 
 fn inspect(sent: &types::ServiceSpec, defaults: Defaults) -> types::ServiceSpec {
-    service(view(service_spec(sent.clone()).unwrap()), false, defaults, &SortedMap::new()).spec
+    service(view(service_spec(sent.clone()).unwrap()), false, defaults, &BTreeMap::new()).spec
 }
 
 /// A spec that sets every field that Shoal supports.

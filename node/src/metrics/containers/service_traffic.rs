@@ -1,9 +1,8 @@
 //! Adds up the traffic of each service from successive samples of its tasks, so that a total does not drop when a task
 //! ends. Traffic after a task's last sample is not counted. No I/O.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerUsage, Owner};
 use shoal_proto::model::Timestamp;
 
@@ -28,7 +27,7 @@ pub(super) struct ServiceTraffic {
     /// By container ID.
     tasks: HashMap<String, Seen>,
     /// By service name and stack.
-    services: SortedMap<(String, String), Seen>,
+    services: BTreeMap<(String, String), Seen>,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +38,7 @@ struct Seen {
 
 impl ServiceTraffic {
     pub(super) fn new(created_at: Timestamp) -> Self {
-        Self { created_at, tasks: HashMap::new(), services: SortedMap::new() }
+        Self { created_at, tasks: HashMap::new(), services: BTreeMap::new() }
     }
 
     pub(super) fn update(&mut self, samples: &[ContainerUsage], now: Timestamp) -> Vec<ServiceTotals> {

@@ -25,7 +25,7 @@ fn set(members: &[(u8, u8)]) -> AssignmentSet {
 fn omitted_ports_are_inherited_when_a_diff_is_applied_or_merged() {
     let id = ServiceId::from_random(1);
     let diff = |base, name: &str, ports: &[PortConfig]| {
-        let service = ServiceEndpoints { name: name.to_owned(), ports: ports.to_vec(), backends: SortedMap::new() };
+        let service = ServiceEndpoints { name: name.to_owned(), ports: ports.to_vec(), backends: BTreeMap::new() };
         let services = [(id, Some(Arc::new(service)))].into();
         AssignmentDiff { base: Revision(base), result: Revision(base + 1), services, ..AssignmentDiff::default() }
     };
@@ -70,7 +70,7 @@ proptest! {
 #[test]
 fn the_digest_of_a_peer_is_that_of_earlier_releases() {
     #[derive(Hash)]
-    struct Earlier(IpAddr, Vec<IpAddr>, Option<IpAddr>, Vec<TunnelKey>, SortedMap<IpAddr, Vec<String>>);
+    struct Earlier(IpAddr, Vec<IpAddr>, Option<IpAddr>, Vec<TunnelKey>, BTreeMap<IpAddr, Vec<String>>);
 
     let set = set(&[(1, 2)]);
     let (_, peer) = set.peers.iter().next().unwrap();

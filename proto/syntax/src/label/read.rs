@@ -2,15 +2,14 @@
 //!
 //! Nodes of earlier releases read the same stored labels, so whether a label's value is trimmed must not change.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
-
-use shoal_collections::SortedMap;
 
 use super::row::{Label, Object, Value};
 use super::table::{all, find};
 
-type Labels = SortedMap<String, String>;
+type Labels = BTreeMap<String, String>;
 type Read<T> = Result<Option<T>, LabelError>;
 
 /// A label cannot be used. The message names the label, the problem and the fix.

@@ -1,10 +1,10 @@
 //! Assembles the plans for an OCI container: its start, an exec in it, and its hooks.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use oci_spec::runtime::{Linux, LinuxPersonalityDomain, Process, Spec};
 use serde_json::Value;
-use shoal_collections::SortedMap;
 
 use super::mounts::{MountContext, plan_device};
 use super::namespaces::plan_namespaces;
@@ -63,7 +63,7 @@ pub(crate) fn start_plan(
     let devices = linux.into_iter().flat_map(|linux| linux.devices().iter().flatten());
     let devices = devices.filter(|device| !is_own(device.path())).map(plan_device).collect::<Result<Vec<_>, _>>()?;
     let mut sysctls = Vec::new();
-    for (name, value) in SortedMap::from_iter(linux.into_iter().flat_map(|linux| linux.sysctl().iter().flatten())) {
+    for (name, value) in BTreeMap::from_iter(linux.into_iter().flat_map(|linux| linux.sysctl().iter().flatten())) {
         let (path, namespace) = check_sysctl(name, value, namespaces.entered())?;
         namespaces.modified |= namespace;
         sysctls.push((path, value.clone()));
@@ -237,7 +237,7 @@ fn paths(field: &str, paths: Option<&[String]>) -> Result<Vec<PathBuf>, Failure>
     paths.unwrap_or_default().iter().map(|path| require_absolute(field, Path::new(path))).collect()
 }
 
-fn annotations(spec: &Spec) -> SortedMap<String, String> {
+fn annotations(spec: &Spec) -> BTreeMap<String, String> {
     spec.annotations().clone().into_iter().flatten().collect()
 }
 

@@ -175,7 +175,7 @@ fn io_priority(priority: &LinuxIOPriority) -> Result<(u8, u8), Failure> {
 
 /// Parses a list such as `0-3,7`.
 pub(super) fn cpu_list(list: Option<&str>) -> Result<Vec<usize>, Failure> {
-    let mut cpus = shoal_collections::SortedSet::new();
+    let mut cpus = std::collections::BTreeSet::new();
     for part in list.into_iter().flat_map(|list| list.split(',')) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         match (first.parse::<usize>(), last.parse::<usize>()) {

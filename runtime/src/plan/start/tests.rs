@@ -1,6 +1,6 @@
 //! A golden plan and validation errors.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::cgroup::Controllers;
@@ -49,7 +49,7 @@ fn plan_lists_every_step_in_order() {
     let tmpfs = TmpfsMount { size: Some(4096), mode: Some(0o755), options: vec!["exec,uid=5".into()] };
     spec.mounts =
         vec![bind("/data/deep"), bind("/data/"), Mount { target: "/dev/shm".into(), kind: MountKind::Tmpfs(tmpfs) }];
-    spec.sysctls = SortedMap::from([("net.core.somaxconn".into(), "9".into())]);
+    spec.sysctls = BTreeMap::from([("net.core.somaxconn".into(), "9".into())]);
     spec.namespaces.network = NetworkNamespace::Path("/run/netns/x".into());
     spec.hostname = Some("web-1".into());
     spec.init = true;

@@ -2,9 +2,9 @@
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds than the first few.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Rule, SubjectKind, Timestamp};
 
 use super::super::swarm::{HOSTS, MANAGERS, seeds};
@@ -78,7 +78,7 @@ struct Run {
     prompt_from: Timestamp,
     expected: Vec<Expected>,
     /// The subjects to which anything has happened.
-    troubled: SortedSet<String>,
+    troubled: BTreeSet<String>,
 }
 
 fn deploy(seed: u64) -> Harness {
@@ -298,7 +298,7 @@ fn every_lasting_fault_is_reported_and_resolved() {
             stable_since: Timestamp(0),
             prompt_from: Timestamp(0),
             expected: Vec::new(),
-            troubled: SortedSet::new(),
+            troubled: BTreeSet::new(),
         };
         (0..STEPS).for_each(|_| run.step());
         run.finish();

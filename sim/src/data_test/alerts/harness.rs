@@ -1,8 +1,8 @@
 //! A swarm with two channels, a notifier on each manager, and the operations that the tests perform on it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::{Input, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -60,15 +60,15 @@ pub(super) struct Harness {
     pub(super) receiver: Receiver,
     notifiers: Vec<Notifier>,
     poll_at: Timestamp,
-    services: SortedMap<String, ServiceId>,
+    services: BTreeMap<String, ServiceId>,
     /// The services whose containers exit as soon as they run.
-    pub(super) crashing: SortedSet<String>,
+    pub(super) crashing: BTreeSet<String>,
     /// The hosts that report that they serve no routes.
-    pub(super) broken_proxies: SortedSet<HostId>,
+    pub(super) broken_proxies: BTreeSet<HostId>,
     /// The daemon that is stopping. It repeats its announcement in each new session.
     restarting: Option<HostId>,
     /// What each host has last reported of its proxy, and in which session.
-    reported: SortedMap<HostId, (SessionId, bool)>,
+    reported: BTreeMap<HostId, (SessionId, bool)>,
 }
 
 impl Harness {
@@ -79,11 +79,11 @@ impl Harness {
             swarm,
             receiver: Receiver::default(),
             poll_at: Timestamp(0),
-            services: SortedMap::new(),
-            crashing: SortedSet::new(),
-            broken_proxies: SortedSet::new(),
+            services: BTreeMap::new(),
+            crashing: BTreeSet::new(),
+            broken_proxies: BTreeSet::new(),
             restarting: None,
-            reported: SortedMap::new(),
+            reported: BTreeMap::new(),
         };
         for (name, stacks) in [(OPS, Vec::new()), (SHOP, vec![SHOP.to_owned()])] {
             let url = Sensitive(format!("https://hooks.example/{name}"));

@@ -1,9 +1,9 @@
 //! Drives a manager's real planner as `manager/src/alerts.rs` does. It plans only when that shell would wake, so a
 //! missing wake-up loses a message here too.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_manager_core::alerts::{Message, Planner, SendError, Standing};
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{AlertRequest, ControlRequest, Timestamp};
@@ -29,7 +29,7 @@ pub(super) struct Notifier {
     wake: Option<Timestamp>,
     /// The read by which a leader confirms its quorum.
     confirmation: Option<u64>,
-    reports: SortedMap<u64, AlertRequest>,
+    reports: BTreeMap<u64, AlertRequest>,
     answers: Vec<(Timestamp, Message, Result<(), SendError>)>,
 }
 
@@ -42,7 +42,7 @@ impl Notifier {
             standing: Standing::Follower,
             wake: Some(Timestamp(0)),
             confirmation: None,
-            reports: SortedMap::new(),
+            reports: BTreeMap::new(),
             answers: Vec::new(),
         }
     }

@@ -4,10 +4,10 @@
 //! it has a session, and that a manager runs one command at a time. [`Lan::settle`] checks that exactly the recorded holder has
 //! each address, and gets the traffic.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::{Change, FloatingCommand, Input as ManagerInput, Leadership, Output};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -26,9 +26,9 @@ const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(2);
 pub(in crate::data_test) struct Events {
     actions: Vec<(NodeId, Action)>,
     /// Each holder that the log has ever named.
-    granted: SortedSet<(IpAddr, NodeId)>,
+    granted: BTreeSet<(IpAddr, NodeId)>,
     /// The command that each manager is running.
-    running: SortedMap<HostId, (Timestamp, FloatingCommand)>,
+    running: BTreeMap<HostId, (Timestamp, FloatingCommand)>,
 }
 
 impl Events {
@@ -54,8 +54,8 @@ impl Events {
 
 #[derive(Debug, Clone, Default)]
 struct Interface {
-    roles: SortedMap<IpAddr, FloatingRole>,
-    announced: SortedSet<IpAddr>,
+    roles: BTreeMap<IpAddr, FloatingRole>,
+    announced: BTreeSet<IpAddr>,
     announces_at: Timestamp,
 }
 
@@ -65,13 +65,13 @@ pub(super) struct Lan {
     addresses: Vec<IpAddr>,
     interfaces: Vec<Interface>,
     /// The client's neighbour table.
-    neighbours: SortedMap<IpAddr, HostId>,
+    neighbours: BTreeMap<IpAddr, HostId>,
     /// Fails the test as soon as the client's packets go to a host without the address.
     pub(super) must_serve: bool,
     /// The result of the next runs of the command. With `None`, they do not end.
     pub(super) command_result: Option<Result<(), String>>,
     /// The start and the environment of each run that has ended.
-    pub(super) runs: Vec<(Timestamp, SortedMap<&'static str, String>)>,
+    pub(super) runs: Vec<(Timestamp, BTreeMap<&'static str, String>)>,
 }
 
 impl Lan {
@@ -80,7 +80,7 @@ impl Lan {
             swarm: Swarm::form(seed, FormatVersion::CURRENT, "floating addresses"),
             addresses: Vec::new(),
             interfaces: vec![Interface::default(); HOSTS],
-            neighbours: SortedMap::new(),
+            neighbours: BTreeMap::new(),
             must_serve: false,
             command_result: Some(Ok(())),
             runs: Vec::new(),

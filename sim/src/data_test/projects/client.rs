@@ -1,9 +1,9 @@
 //! Does what the `shoal` program does around the planner: gathers the facts, sends the files, and submits the release.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{self as api, ReleaseRequest, ReleaseService};
-use shoal_collections::SortedMap;
 use shoal_compose::{Base, Dialect, Stack, StackContext, service_name};
 use shoal_plan::down::{self, Deletes, Down, Target};
 use shoal_plan::edits::{Comparison, LocalFiles, RemoteFiles};
@@ -72,9 +72,9 @@ impl From<ControlError> for Failure {
 #[derive(Debug, Default)]
 pub(super) struct Client {
     /// By the image's reference.
-    fills: SortedMap<String, SentRecord>,
+    fills: BTreeMap<String, SentRecord>,
     /// By the volume's name.
-    records: SortedMap<String, SentRecord>,
+    records: BTreeMap<String, SentRecord>,
     /// The number of containers that [`Self::note_fills`] has seen.
     containers: usize,
 }
@@ -210,7 +210,7 @@ pub(super) fn down(project: &mut Project, files: &Files, meaning: Meaning) -> Ve
     let command = Down { stack: STACK.to_owned(), target, files: Some(files), deletes: Deletes::default() };
     let Ok(facts) = gather(&mut project.swarm, Machine::Laptop) else { return Vec::new() };
     let mut removed = Vec::new();
-    for service in command.services(&facts.services, &SortedMap::new()) {
+    for service in command.services(&facts.services, &BTreeMap::new()) {
         if project.swarm.request(ControlRequest::RemoveService { reference: service.id }).is_ok() {
             removed.push(service.spec.name);
         }

@@ -4,9 +4,9 @@
 //! reader that was released while the directory had a writer. The swarm checks that a volume has the same data on
 //! whichever node a task finds it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Mount, MountKind, Release, ReleaseTarget, TaskId, Timestamp};
 
 use super::files::{DIRECTORIES, Files};
@@ -37,7 +37,7 @@ struct Definition {
     /// The release's number.
     release: usize,
     /// The directories that had a writer then.
-    written: SortedSet<&'static str>,
+    written: BTreeSet<&'static str>,
 }
 
 /// Where a directory's data is.
@@ -57,10 +57,10 @@ pub(super) struct Directories {
     releases: usize,
     /// The user has given up the data of the releases up to this one.
     last_abandoned: usize,
-    data: SortedMap<&'static str, Data>,
+    data: BTreeMap<&'static str, Data>,
     /// The number of started containers at the last check.
     starts: usize,
-    compared: SortedSet<TaskId>,
+    compared: BTreeSet<TaskId>,
 }
 
 impl Directories {
@@ -72,7 +72,7 @@ impl Directories {
     pub(super) fn note_release(&mut self, swarm: &Swarm, files: &Files, release: &Release) {
         let ReleaseTarget::Specs(specs) = &release.target else { return };
         self.releases += 1;
-        let mut written: SortedSet<&str> = DIRECTORIES.into_iter().filter(|it| files.has_writer(it)).collect();
+        let mut written: BTreeSet<&str> = DIRECTORIES.into_iter().filter(|it| files.has_writer(it)).collect();
         for service in swarm.tables().into_iter().flat_map(|tables| tables.services()) {
             let name = &service.spec.name;
             let is_replaced = specs.services.iter().any(|(spec, _)| spec.name == *name);
@@ -199,7 +199,7 @@ fn write_to_disk(machines: &mut Machines, host: HostId, mounts: &[Mount]) {
 fn views(mounts: &[Mount]) -> Vec<View> {
     let numbers = mounts.iter().filter_map(|mount| mount.target.strip_prefix("/mnt/")?.split('/').next());
     let mut views = Vec::new();
-    for number in numbers.collect::<SortedSet<_>>() {
+    for number in numbers.collect::<BTreeSet<_>>() {
         for directory in DIRECTORIES {
             let path = Path::new("/mnt").join(number).join(directory);
             let above = mounts.iter().filter(|mount| path.starts_with(&mount.target));

@@ -3,9 +3,8 @@
 //! The target of a project path's mount is `/mnt/NUMBER/DIRECTORY`. A task's mounts therefore tell which directories the
 //! user meant, whatever the planner has made of their sources.
 
+use std::collections::BTreeMap;
 use std::path::Path;
-
-use shoal_collections::SortedMap;
 
 use crate::rng::SimRng;
 
@@ -96,7 +95,7 @@ impl Service {
 /// It always has a service without a profile.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
-    services: SortedMap<&'static str, Service>,
+    services: BTreeMap<&'static str, Service>,
 }
 
 impl Files {

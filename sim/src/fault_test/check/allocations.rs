@@ -1,10 +1,10 @@
 //! Mirrors the latest committed state, and checks that every log entry leaves slots, addresses and ports uniquely
 //! allocated.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::{Slot, SlotKey, occupies};
 use shoal_manager_core::{Change, Difference};
 use shoal_proto::model::{
@@ -24,29 +24,29 @@ use crate::fault_test::client::written_by;
 #[derive(Debug, Default)]
 pub(crate) struct CommittedState {
     pub(crate) cluster: Option<Arc<Cluster>>,
-    pub(crate) nodes: SortedMap<NodeId, Arc<Node>>,
-    pub(crate) networks: SortedMap<NetworkId, Arc<Network>>,
-    pub(crate) services: SortedMap<ServiceId, Arc<Service>>,
-    pub(crate) tasks: SortedMap<TaskId, Arc<Task>>,
-    names: SortedMap<String, ServiceId>,
+    pub(crate) nodes: BTreeMap<NodeId, Arc<Node>>,
+    pub(crate) networks: BTreeMap<NetworkId, Arc<Network>>,
+    pub(crate) services: BTreeMap<ServiceId, Arc<Service>>,
+    pub(crate) tasks: BTreeMap<TaskId, Arc<Task>>,
+    names: BTreeMap<String, ServiceId>,
     /// When a service with each name was last removed.
-    removed: SortedMap<String, Timestamp>,
+    removed: BTreeMap<String, Timestamp>,
     /// The tasks with desired state `Running`, by slot.
-    slots: SortedMap<SlotKey, SortedSet<TaskId>>,
+    slots: BTreeMap<SlotKey, BTreeSet<TaskId>>,
     addresses: Holders<(NetworkId, IpAddr), Holder>,
     host_ports: Holders<(NodeId, PortProtocol, u16), TaskId>,
     published: Holders<(PortProtocol, u16), ServiceId>,
     /// The named generic resources, by node and kind.
     generic: Holders<(NodeId, String, String), TaskId>,
-    touched: SortedSet<SlotKey>,
+    touched: BTreeSet<SlotKey>,
     /// The number of scheduled job runs that have started.
     pub(crate) runs: u64,
     /// The nodes that have ever been drained. Their tasks are replaced start-first.
-    drained: SortedSet<NodeId>,
+    drained: BTreeSet<NodeId>,
     /// When each node was last down. The tasks that it had until then are also replaced start-first.
-    last_down: SortedMap<NodeId, Timestamp>,
+    last_down: BTreeMap<NodeId, Timestamp>,
     /// The tasks that got no grace period when their node was disconnected. They are replaced start-first too.
-    without_grace: SortedSet<TaskId>,
+    without_grace: BTreeSet<TaskId>,
     /// The running tasks on drained nodes that the current entry tells to stop.
     evicted: Vec<TaskId>,
     /// The deleted tasks whose containers have not been checked yet.
@@ -94,8 +94,8 @@ enum Holder {
 /// The holders of resources that should each have only one, and the keys that recently had several.
 #[derive(Debug)]
 struct Holders<K, H> {
-    held: SortedMap<K, SortedSet<H>>,
-    touched: SortedSet<K>,
+    held: BTreeMap<K, BTreeSet<H>>,
+    touched: BTreeSet<K>,
 }
 
 impl CommittedState {
@@ -402,7 +402,7 @@ fn check_monotonic(before: &Task, after: &Task) -> Result<(), Violation> {
     Err(Violation { invariant: "a task's states only advance, on one node", found })
 }
 
-fn apply_difference<K: Ord, T>(table: &mut SortedMap<K, Arc<T>>, difference: &Difference<T>, key: impl Fn(&T) -> K) {
+fn apply_difference<K: Ord, T>(table: &mut BTreeMap<K, Arc<T>>, difference: &Difference<T>, key: impl Fn(&T) -> K) {
     match (&difference.before, &difference.after) {
         (_, Some(after)) => drop(table.insert(key(after), after.clone())),
         (Some(before), None) => drop(table.remove(&key(before))),
@@ -437,7 +437,7 @@ impl<K: Ord + Clone + std::fmt::Debug, H: Ord + Copy + std::fmt::Debug> Holders<
 
 impl<K, H> Default for Holders<K, H> {
     fn default() -> Self {
-        Self { held: SortedMap::new(), touched: SortedSet::new() }
+        Self { held: BTreeMap::new(), touched: BTreeSet::new() }
     }
 }
 

@@ -4,7 +4,8 @@
 
 mod hosts;
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_manager_core::SessionId;
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{
@@ -27,7 +28,7 @@ use crate::stream::Stream;
 pub(crate) struct Swarm<'a> {
     pub(crate) history: &'a History,
     pub(crate) hosts: &'a [Host],
-    pub(crate) streams: &'a SortedMap<SessionId, Stream>,
+    pub(crate) streams: &'a BTreeMap<SessionId, Stream>,
 }
 
 impl Swarm<'_> {
@@ -151,7 +152,7 @@ impl Swarm<'_> {
             node.spec.availability == Availability::Active && fits(node) && !self.is_port_taken(service, node.id)
         };
         let eligible: Vec<&Node> = self.committed().nodes.values().map(AsRef::as_ref).filter(able).collect();
-        let slots: SortedSet<_> =
+        let slots: BTreeSet<_> =
             running.iter().map(|task| (task.slot, (task.slot == 0).then_some(task.node))).collect();
         if slots.len() != running.len() && !is_paused(service) {
             return Some(format!("service {name}: {} tasks run in {} slots", running.len(), slots.len()));
@@ -213,7 +214,7 @@ impl Swarm<'_> {
 
     /// Counts the slots whose restart attempts are exhausted.
     fn exhausted_slots(&self, service: &Service) -> usize {
-        let mut newest: SortedMap<Slot, &Task> = SortedMap::new();
+        let mut newest: BTreeMap<Slot, &Task> = BTreeMap::new();
         for task in self.tasks_of(service.id).filter(|task| task.desired != TaskState::Remove) {
             let last = newest.entry(Slot::of(task)).or_insert(task);
             if (task.meta.created_at, task.id) > (last.meta.created_at, last.id) {

@@ -4,9 +4,9 @@
 //! others must have the same objects at the same index, which is verified by a digest that each change updates. A
 //! manager that restarts or installs a snapshot has its digest recomputed from all objects.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_manager_core::store::Tables;
 use shoal_manager_core::{Change, ChangeSet, ObjectKey};
 use shoal_proto::codec;
@@ -23,12 +23,12 @@ use crate::trace::Digest;
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// The digest after each entry that changed something.
-    digests: SortedMap<u64, u64>,
+    digests: BTreeMap<u64, u64>,
     committed: CommittedState,
-    replicas: SortedMap<HostId, Replica>,
+    replicas: BTreeMap<HostId, Replica>,
     /// The last change of each object and the digest of its result. It is cached because every manager makes the same
     /// change.
-    changes: SortedMap<ObjectKey, (Change, Option<u64>)>,
+    changes: BTreeMap<ObjectKey, (Change, Option<u64>)>,
 }
 
 /// The digests of one manager's store.
@@ -36,7 +36,7 @@ pub(crate) struct History {
 struct Replica {
     index: u64,
     digest: u64,
-    objects: SortedMap<ObjectKey, u64>,
+    objects: BTreeMap<ObjectKey, u64>,
 }
 
 impl History {

@@ -6,7 +6,8 @@
 //! response may or may not be in the chain, and a rejected one must not be. An object is checked whenever an operation
 //! on it ends.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{Timestamp, Version};
 
 use super::Violation;
@@ -16,7 +17,7 @@ use crate::fault_test::client::{SharedObject, tag_in};
 /// The operations of the compare-and-swap clients so far.
 #[derive(Debug, Default)]
 pub(crate) struct OpHistory {
-    objects: SortedMap<SharedObject, Vec<Operation>>,
+    objects: BTreeMap<SharedObject, Vec<Operation>>,
 }
 
 /// One client operation on one object, in simulated time.
@@ -86,8 +87,8 @@ fn check(object: SharedObject, operations: &[Operation], newest: &CommittedState
 /// Checks that a linearization of the operations exists. `last` is the object's final tag.
 fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     let chain = chain(operations, last)?;
-    let positions: SortedMap<&str, usize> = (1..).zip(&chain).map(|(position, (tag, _))| (*tag, position)).collect();
-    let mut reads: SortedMap<usize, Vec<(&Operation, Version)>> = SortedMap::new();
+    let positions: BTreeMap<&str, usize> = (1..).zip(&chain).map(|(position, (tag, _))| (*tag, position)).collect();
+    let mut reads: BTreeMap<usize, Vec<(&Operation, Version)>> = BTreeMap::new();
     for operation in operations {
         match &operation.op {
             Op::Read { tag, version } => {
@@ -125,7 +126,7 @@ fn chain<'a>(operations: &'a [Operation], last: &'a str) -> Result<Vec<(&'a str,
         Op::Write { tag, replaces } => Some((tag.as_str(), (operation, replaces.as_str()))),
         Op::Read { .. } => None,
     });
-    let mut writes: SortedMap<&str, (&Operation, &str)> = writes.collect();
+    let mut writes: BTreeMap<&str, (&Operation, &str)> = writes.collect();
     let (mut chain, mut tag) = (Vec::new(), last);
     while !tag.is_empty() {
         let found = writes.remove(tag);

@@ -1,6 +1,7 @@
 //! Checks writes against client requests: an object is written only by requested operations, in their order.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{NodeId, Service, UpdateState};
 
 use super::Violation;
@@ -9,9 +10,9 @@ use crate::fault_test::client::{Intent, Work, written_by};
 /// The operations that clients have requested so far.
 #[derive(Debug, Default)]
 pub(crate) struct RequestLog {
-    services: SortedMap<String, u64>,
-    removals: SortedSet<String>,
-    nodes: SortedMap<NodeId, u64>,
+    services: BTreeMap<String, u64>,
+    removals: BTreeSet<String>,
+    nodes: BTreeMap<NodeId, u64>,
 }
 
 impl RequestLog {

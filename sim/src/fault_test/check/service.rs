@@ -1,8 +1,8 @@
 //! Service invariants: how updates and job runs end, and what stays stable across changes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{
     FailureAction, JobRun, RunOutcome, SCHEDULE_CONCURRENCY, Service, ServiceMode, Task, TaskState, Timestamp,
@@ -56,7 +56,7 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
     let created = committed.tasks.values().filter(is_from_update).filter(is_filled);
     let end = status.completed_at?;
     // Only the first task in each slot counts. Later ones are restarts.
-    let mut firsts: SortedMap<Slot, Timestamp> = SortedMap::new();
+    let mut firsts: BTreeMap<Slot, Timestamp> = BTreeMap::new();
     for (slot, at) in created.clone().filter_map(|task| Some((Slot::of(task), first_ran_at(task)?))) {
         firsts.entry(slot).and_modify(|first| *first = at.min(*first)).or_insert(at);
     }
@@ -75,10 +75,10 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
     let may_fail = config.failure_action == FailureAction::Continue
         // There is no spec to roll back to.
         || (config.failure_action == FailureAction::Rollback && after.previous_spec.is_none());
-    let slots: SortedSet<Slot> =
+    let slots: BTreeSet<Slot> =
         committed.tasks.values().filter(|task| task.service == after.id).map(|task| Slot::of(task)).collect();
     let tolerated = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
-    let failed: SortedMap<_, _> =
+    let failed: BTreeMap<_, _> =
         created.filter(|_| !may_fail).filter(is_failure).map(|task| (Slot::of(task), task)).collect();
     let failed = failed.into_values().nth(tolerated)?;
     Some((

@@ -1,9 +1,9 @@
 //! Detects work that could be done but is not. The full resync recovers from a missed wake-up half a minute later, so
 //! nothing else would notice one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_manager_core::limits::FULL_PASS_PERIOD;
 use shoal_manager_core::store::{is_active, occupies};
 use shoal_proto::model::{
@@ -16,7 +16,7 @@ use super::constraints::satisfies_all;
 
 /// The tasks that need action, and since when.
 #[derive(Debug, Default)]
-pub(crate) struct Stalls(SortedMap<TaskId, Timestamp>);
+pub(crate) struct Stalls(BTreeMap<TaskId, Timestamp>);
 
 impl Stalls {
     /// Checks for stalled tasks. It runs only while no faults are injected.

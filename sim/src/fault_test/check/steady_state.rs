@@ -1,7 +1,8 @@
 //! Steady-state checks: no task violates its constraints, no task history is too long, and every service has exactly
 //! the virtual IPs that it needs.
 
-use shoal_collections::{IndirectSort, SortedMap};
+use std::collections::BTreeMap;
+
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{Availability, EndpointMode, NetworkId, Service, Task, TaskState};
 
@@ -36,8 +37,8 @@ fn check_virtual_ips(committed: &CommittedState, service: &Service) -> Option<St
     let mut wanted: Vec<NetworkId> = requested.filter(|id| has_own && committed.networks.contains_key(id)).collect();
     let mut held: Vec<NetworkId> = service.endpoint.virtual_ips.iter().map(|held| held.network).collect();
     held.retain(|id| committed.networks.contains_key(id));
-    wanted.indirect_sort();
-    held.indirect_sort();
+    wanted.sort();
+    held.sort();
     (wanted != held).then(|| format!("service {} has addresses on {held:?}, expected {wanted:?}", service.spec.name))
 }
 
@@ -51,7 +52,7 @@ fn check_history_length<'a>(committed: &CommittedState, tasks: impl Iterator<Ite
             2 * u64::from(committed.services.get(&task.service).is_some_and(|service| service.is_updating()));
         usize::try_from(of_update + if attempts > 0 { attempts + 1 } else { u64::try_from(limit).ok()?.max(1) }).ok()
     };
-    let mut slots: SortedMap<_, Vec<&Task>> = SortedMap::new();
+    let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in tasks.filter(|task| task.job_iteration.is_none()) {
         slots.entry((task.service, Slot::of(task))).or_default().push(task);
     }

@@ -3,9 +3,9 @@
 //! They are checked once all changes of a log entry have been applied. Other changes in the same entry may have come
 //! before or after a decision, so the tasks of a node that the entry changed are not checked.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_manager_core::Difference;
 use shoal_manager_core::limits::{STOP_GRACE, STOP_WAIT_MARGIN};
 use shoal_manager_core::reconcile::constraint_enforcer::EVICTED;
@@ -24,16 +24,16 @@ use crate::limits::RECENTLY_UNREACHABLE;
 #[derive(Debug, Default)]
 pub(super) struct TaskInvariants {
     /// Oldest first.
-    slots: SortedMap<SlotKey, SortedSet<(Timestamp, TaskId)>>,
+    slots: BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>,
     steps: Vec<(TaskId, Transition)>,
     /// The nodes that the entry changed.
-    nodes: SortedSet<NodeId>,
+    nodes: BTreeSet<NodeId>,
     /// The slots from which the entry deletes a task. That task may have exited just before.
-    pub(super) trimmed: SortedSet<SlotKey>,
+    pub(super) trimmed: BTreeSet<SlotKey>,
     /// The nodes on which a service's tasks have failed, which the scheduler then avoids.
-    failed: SortedSet<(ServiceId, NodeId)>,
+    failed: BTreeSet<(ServiceId, NodeId)>,
     /// Tasks that were unschedulable before this entry changed them.
-    were_unschedulable: SortedSet<TaskId>,
+    were_unschedulable: BTreeSet<TaskId>,
 }
 
 /// What a log entry did to a task.
@@ -415,7 +415,7 @@ impl<'a> TransitionCheck<'a> {
         if !is_plain || !self.invariants.nodes.is_empty() || self.invariants.failed.contains(&(self.service.id, id)) {
             return None;
         }
-        let mut copies: SortedMap<NodeId, u64> = SortedMap::new();
+        let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
         let active = self.slots().flatten().filter(|task| is_active(task));
         active.filter_map(|task| task.node).for_each(|node| *copies.entry(node).or_default() += 1);
         let count = |id: &NodeId| copies.get(id).copied().unwrap_or(0);

@@ -1,7 +1,7 @@
 //! Checks that each term has one leader, judging by the messages sent: only a leader sends appends, heartbeats and
 //! snapshots.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::raft_message::MessageHeader;
@@ -9,7 +9,7 @@ use crate::raft_message::MessageHeader;
 /// The leader of each term.
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
-    leaders: SortedMap<u64, u64>,
+    leaders: BTreeMap<u64, u64>,
 }
 
 impl Terms {

@@ -3,7 +3,8 @@
 //! The tag is stored in a label and is unique to each write. A write is based on an earlier read, and must be rejected
 //! if that is stale. [`crate::fault_test::check::linearizability`] checks what these clients observe.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_manager_core::Answer;
 use shoal_proto::model::{
     ControlErrorKind, ControlReply, ControlRequest, Labels, NodeId, NodeSpec, Rollback, ServiceId, ServiceMode,
@@ -33,7 +34,7 @@ pub(crate) struct CasClient {
     pub(crate) stopped: bool,
     tags_written: u64,
     /// The objects as it last read them. They may have changed since.
-    last_read: SortedMap<SharedObject, ReadResult>,
+    last_read: BTreeMap<SharedObject, ReadResult>,
     in_flight: Option<InFlight>,
 }
 
@@ -57,7 +58,7 @@ struct InFlight {
 impl CasClient {
     /// Creates a client. `number` makes its tags unique.
     pub(crate) fn new(number: usize, rng: SimRng) -> Self {
-        Self { number, rng, attempt: 0, stopped: false, tags_written: 0, last_read: SortedMap::new(), in_flight: None }
+        Self { number, rng, attempt: 0, stopped: false, tags_written: 0, last_read: BTreeMap::new(), in_flight: None }
     }
 
     /// Returns whether it has no request in flight and will send none.

@@ -1,9 +1,9 @@
 //! Generates random client requests. Every service can either converge on the simulated hosts, or has a limit that the
 //! checkers can compute.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AT_MOST_ONE, EndpointMode, EndpointSpec, FailureAction, FileTarget, HealthCheck, Labels, NetworkAttachmentSpec,
     Placement, PortConfig, PortProtocol, PublishMode, REBALANCE, RESCHEDULE_AFTER, ROUTE, ResourceReservations,
@@ -235,7 +235,7 @@ fn resources(rng: &mut SimRng, scarce_per_mille: u32) -> Resources {
         ResourceReservations::default()
     };
     let generic =
-        if rng.chance(scarce_per_mille) { [("gpu".to_owned(), rng.number(1..3))].into() } else { SortedMap::new() };
+        if rng.chance(scarce_per_mille) { [("gpu".to_owned(), rng.number(1..3))].into() } else { BTreeMap::new() };
     Resources { reservations, generic, ..Resources::default() }
 }
 

@@ -1,8 +1,9 @@
 //! Messages between nodes: the protobuf envelopes, and the MessagePack values and Raft messages inside them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use protobuf::Message as _;
 use raft::eraftpb::{self, MessageType};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_format_tests::{MessagePack, messages};
 use shoal_manager_core::store::{Command, StoreSnapshot};
 use shoal_proto::grpc::{self, control_response::Outcome, manager_frame, worker_frame};
@@ -14,7 +15,7 @@ use shoal_proto::model::{
 
 use crate::manager::command;
 
-type Attachments = SortedMap<AttachmentId, AttachmentSpec>;
+type Attachments = BTreeMap<AttachmentId, AttachmentSpec>;
 
 /// Decodes the recorded messages of one method and direction. Each must encode to the same bytes again.
 #[track_caller]
@@ -100,7 +101,7 @@ fn control_calls() {
 #[test]
 fn worker_frames() {
     use worker_frame::Kind;
-    let (mut hostnames, mut reports, mut attachments, mut verifications) = (SortedSet::new(), 0, 0, Vec::new());
+    let (mut hostnames, mut reports, mut attachments, mut verifications) = (BTreeSet::new(), 0, 0, Vec::new());
     for frame in recorded::<grpc::WorkerFrame>("Dispatcher/Session request") {
         match frame.kind.unwrap() {
             Kind::Register(frame) => {

@@ -1,8 +1,9 @@
 //! What a manager stores: the Raft log, snapshots and backups.
 
+use std::collections::BTreeSet;
+
 use protobuf::Message;
 use raft::eraftpb::{Entry, EntryType, HardState};
-use shoal_collections::SortedSet;
 use shoal_format_tests::{Host, Json, MessagePack, fixture};
 use shoal_manager::backup::{self, BackupHeader};
 use shoal_manager::keys::{KeyFile, UnlockKey};
@@ -23,8 +24,8 @@ fn open_log(host: &Host, unlock_key: Option<&UnlockKey>) -> Restored {
 }
 
 /// Checks each command of the log, and returns the serialized names of the kinds of write in them.
-fn kinds_of_write(log: &Restored) -> SortedSet<String> {
-    let mut kinds = SortedSet::new();
+fn kinds_of_write(log: &Restored) -> BTreeSet<String> {
+    let mut kinds = BTreeSet::new();
     for stored in &log.entries {
         let entry = Entry::parse_from_bytes(&stored.bytes).unwrap();
         assert_eq!((entry.index, entry.term), (stored.index, stored.term));

@@ -1,10 +1,11 @@
 //! The assignments and final task statuses that a worker stores.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_format_tests::{Host, MessagePack};
 use shoal_proto::model::{AssignmentSet, TaskId, TaskState, TaskStatus};
 
-type FinalStatuses = SortedMap<TaskId, TaskStatus>;
+type FinalStatuses = BTreeMap<TaskId, TaskStatus>;
 
 #[test]
 fn samples() {

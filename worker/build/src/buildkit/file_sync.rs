@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use futures_util::stream::{self, ReadyChunks, StreamExt as _};
 use sha2::{Digest as _, Sha256};
-use shoal_collections::IndirectSort;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
@@ -67,7 +66,7 @@ impl Transfer {
     pub(super) async fn receive(mut self, pack: File, vertex: &Vertex, label: &str) -> Result<Received, BuildError> {
         let mut writer = Writer::new(pack, self.entries);
         let mut ids: Vec<u32> = writer.pending.keys().copied().collect();
-        ids.indirect_sort();
+        ids.sort();
         let request = |id| Packet { kind: Kind::Request.into(), id, ..Packet::default() };
         // If the call has failed, reading reports why.
         drop(self.requests.try_send(ids.into_iter().map(request).collect()));

@@ -1,7 +1,6 @@
 //! Converts between the entries of a directory transfer and archive entries. A client's listing is untrusted.
 
 use sha2::{Digest as _, Sha256};
-use shoal_collections::IndirectSort;
 use shoal_image::archive::{Entry, EntryKind, clean_path};
 use shoal_syntax::human::byte_size;
 
@@ -96,7 +95,7 @@ fn to_entry(stat: &Stat) -> Result<Entry, &'static str> {
     let kept = stat.xattrs.iter().filter(|one| one.name.starts_with(b"user.") || one.name == "security.capability");
     entry.xattrs = kept.map(|xattr| (xattr.name.to_vec(), xattr.value.to_vec())).collect();
     // They arrive in random order, and are part of cache keys.
-    entry.xattrs.indirect_sort();
+    entry.xattrs.sort();
     Ok(entry)
 }
 

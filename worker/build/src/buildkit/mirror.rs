@@ -13,7 +13,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest as _, Sha256};
-use shoal_collections::IndirectSort;
 
 use super::limits::{MIRROR_FILES_MAX, MIRRORS_MAX};
 use super::listing::Listed;
@@ -116,7 +115,7 @@ impl Mirror {
             Some(Stored { fingerprint: fingerprint(key, listed)?, offset: listed.offset, digest: listed.digest? })
         };
         self.files = entries.iter().filter_map(stored).take(MIRROR_FILES_MAX).collect();
-        self.files.indirect_sort_by_key(|stored| stored.fingerprint);
+        self.files.sort_by_key(|stored| stored.fingerprint);
         self.files.shrink_to_fit();
     }
 }

@@ -1,11 +1,11 @@
 //! Parses what a client asks for into a [`BuildRequest`] and its sources and outputs. An option is applied, or refused
 //! by name. Cache hints that Shoal cannot use produce a warning, because they do not change the result.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_engine::ContainerSpec;
 use shoal_image::Reference;
 use shoal_proto::model::Ulimit;
@@ -41,11 +41,11 @@ pub(super) struct SourceOptions {
     /// The session that evaluates the build policy. Empty if there is none.
     pub(super) policy_session_id: String,
     /// The directories that another session offers, and its ID. Bake shares directories between targets this way.
-    pub(super) session_ids: SortedMap<String, String>,
+    pub(super) session_ids: BTreeMap<String, String>,
     /// Replaces the session's shared key for a named context.
-    pub(super) shared_keys: SortedMap<String, String>,
+    pub(super) shared_keys: BTreeMap<String, String>,
     /// Describes the client's Git checkout. `localdir:NAME` is the path of a directory in it.
-    pub(super) checkout: SortedMap<String, String>,
+    pub(super) checkout: BTreeMap<String, String>,
     /// Whether to transfer files even if they look unchanged.
     pub(super) ignores_mirrors: bool,
 }
@@ -72,7 +72,7 @@ impl Options {
         }
         options.request.dockerfile_name = "Dockerfile".to_owned();
         options.request.allow_host_network = solve.entitlements.iter().any(|name| name == "network.host");
-        let mut frontend_options = SortedMap::from(solve.frontend_options);
+        let mut frontend_options = BTreeMap::from(solve.frontend_options);
         check_frontend(&solve.frontend, &mut frontend_options)?;
         // The map is sorted, so `memory` is set before `memswap`, which depends on it.
         for (key, value) in frontend_options {
@@ -177,7 +177,7 @@ impl Options {
 }
 
 /// Accepts the Dockerfile frontend, also if `BUILDKIT_SYNTAX` names its image.
-fn check_frontend(frontend: &str, options: &mut SortedMap<String, String>) -> Result<(), BuildError> {
+fn check_frontend(frontend: &str, options: &mut BTreeMap<String, String>) -> Result<(), BuildError> {
     let name = match frontend {
         "dockerfile.v0" => return Ok(()),
         "gateway.v0" => options.remove("source").unwrap_or_default(),
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     /// Parses whitespace-separated `KEY=VALUE` pairs.
-    fn pairs(text: &str) -> SortedMap<String, String> {
+    fn pairs(text: &str) -> BTreeMap<String, String> {
         let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }

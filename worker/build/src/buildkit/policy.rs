@@ -3,7 +3,7 @@
 //! Only a plain "allow" lets the build continue. Shoal supplies no checksums, signatures or provenance, so a policy
 //! that asks for those fails the build.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::client::{Client, call_error};
 use super::wire::source::decision::Action;
@@ -15,7 +15,7 @@ use crate::{BuildError, Source};
 const CHECK: &str = "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
 
 pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), BuildError> {
-    let mut attributes = SortedMap::new();
+    let mut attributes = BTreeMap::new();
     let mut image_platform = None;
     let identifier = match source {
         Source::Image { reference, platform } => {

@@ -2,13 +2,13 @@
 //!
 //! Such a client may name its build in two more requests: one sends a context from its standard input, and one cancels.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use prost::Message as _;
-use shoal_collections::SortedMap;
 use shoal_image::Reference;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -38,7 +38,7 @@ pub struct PostedBuild {
     pub remote: String,
     pub tags: Vec<Reference>,
     /// The type and the options of each. The default is an image.
-    pub outputs: Vec<(String, SortedMap<String, String>)>,
+    pub outputs: Vec<(String, BTreeMap<String, String>)>,
 }
 
 #[derive(Debug)]

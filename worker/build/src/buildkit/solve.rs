@@ -1,12 +1,12 @@
 //! Runs one build for a BuildKit client: reads the Dockerfile, builds it and exports the result. Dropping the future
 //! cancels the build.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
-use shoal_collections::SortedMap;
 use shoal_image::Reference;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
@@ -22,7 +22,7 @@ use super::wire::gateway::{Detail, RpcStatus};
 use crate::{BuildError, Builder, Built, CacheMode};
 
 /// What buildx writes to `--metadata-file`. It also takes the image ID from here.
-type Metadata = SortedMap<String, String>;
+type Metadata = BTreeMap<String, String>;
 
 pub(super) async fn solve(
     shared: &Shared,

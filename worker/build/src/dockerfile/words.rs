@@ -1,9 +1,9 @@
 //! Shell-like words in a Dockerfile: splitting, quote removal and the expansion of variables.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::Chars;
 
-use shoal_collections::SortedMap;
 use shoal_syntax::wildcard::Pattern;
 
 use crate::budget::Budget;
@@ -36,16 +36,16 @@ pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
 #[derive(Debug, Clone)]
 pub(crate) struct Scope {
     pub(crate) escape: char,
-    pub(crate) variables: SortedMap<String, String>,
+    pub(crate) variables: BTreeMap<String, String>,
     /// Each expansion is charged to it.
     pub(crate) budget: Budget,
 }
 
 impl Scope {
     /// An argument hides the entry of `env`, in the form `NAME=value`, that has the same name.
-    pub(crate) fn new(escape: char, args: &SortedMap<String, String>, env: &[String], budget: &Budget) -> Self {
+    pub(crate) fn new(escape: char, args: &BTreeMap<String, String>, env: &[String], budget: &Budget) -> Self {
         let pairs = env.iter().filter_map(|entry| entry.split_once('='));
-        let mut variables: SortedMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let mut variables: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         variables.extend(args.clone());
         Self { escape, variables, budget: budget.clone() }
     }
@@ -259,7 +259,7 @@ mod tests {
 
     fn scope(escape: char) -> Scope {
         let env = ["A=one".into(), "EMPTY=".into(), "FILE=src/lib.tar.gz".into()];
-        Scope::new(escape, &SortedMap::new(), &env, &Budget::default())
+        Scope::new(escape, &BTreeMap::new(), &env, &Budget::default())
     }
 
     #[test]
@@ -300,7 +300,7 @@ mod tests {
         }
         let large = Scope::new(
             '\\',
-            &SortedMap::from([("A".to_owned(), "a".repeat(EXPANSION_BYTES_MAX))]),
+            &BTreeMap::from([("A".to_owned(), "a".repeat(EXPANSION_BYTES_MAX))]),
             &[],
             &Budget::default(),
         );

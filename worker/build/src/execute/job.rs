@@ -1,9 +1,8 @@
 //! The state of one running build, which its stages share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::SortedMap;
 use shoal_engine::{ContainerSpec, StepNetwork};
 use shoal_image::{Digest, HistoryEntry, ImageId, LayerChain};
 use shoal_network::{AttachmentNetwork, EndpointConfig};
@@ -26,7 +25,7 @@ pub(super) struct Job {
     pub(super) plan: Plan,
     pub(super) cache: Cache,
     bases: HashMap<ImageName, Base>,
-    finished: watch::Sender<SortedMap<usize, Snapshot>>,
+    finished: watch::Sender<BTreeMap<usize, Snapshot>>,
     contexts: Mutex<HashMap<Option<String>, ContextCell>>,
     /// Namespaces that no step is using. Creating one costs more than a trivial step does.
     idle_networks: Mutex<Vec<(Network, StepNetwork)>>,
@@ -167,7 +166,7 @@ impl Job {
                     address6: None,
                     link_local: Vec::new(),
                     mac: None,
-                    options: SortedMap::new(),
+                    options: BTreeMap::new(),
                     links: Vec::new(),
                     gateway_priority: 0,
                 });

@@ -1,9 +1,9 @@
 //! Executes `RUN`: prepares the mounts and secrets, runs the command on the engine, and commits what it changed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join;
-use shoal_collections::SortedSet;
 use shoal_engine::{BuildStep, ContainerSpec, MemoryFile};
 use shoal_image::{LayerChain, Rootfs};
 use shoal_runtime::state::ExitStatus;
@@ -152,7 +152,7 @@ async fn lock_caches(job: &Job, run: &RunCommand) -> Vec<OwnedMutexGuard<()>> {
         MountKind::Cache(cache) if cache.is_exclusive => Some(cache.id.clone()),
         _ => None,
     });
-    let (ids, mut guards) = (ids.collect::<SortedSet<_>>(), Vec::new());
+    let (ids, mut guards) = (ids.collect::<BTreeSet<_>>(), Vec::new());
     for id in ids {
         guards.push(job.host.cache_locks.get(&id).lock_owned().await);
     }

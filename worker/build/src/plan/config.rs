@@ -1,6 +1,7 @@
 //! Applies the instructions that change an image's configuration, for builds and for `--change` of commit and import.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_image::{ContainerConfig, Healthcheck, ImageConfig};
 use shoal_runtime::signal::Signal;
 use shoal_syntax::duration;
@@ -24,7 +25,7 @@ pub fn apply_changes(config: &mut ImageConfig, changes: &[String]) -> Result<(),
             config,
             &instruction,
             setting,
-            &Scope::new('\\', &SortedMap::new(), &config.config.env, &budget),
+            &Scope::new('\\', &BTreeMap::new(), &config.config.env, &budget),
         )?;
     }
     Ok(())
@@ -151,7 +152,7 @@ fn set_variable(env: &mut Vec<String>, name: &str, value: &str) {
 }
 
 fn add(set: &mut Vec<String>, new: Vec<String>) {
-    *set = set.drain(..).chain(new).collect::<SortedSet<_>>().into_iter().collect();
+    *set = set.drain(..).chain(new).collect::<BTreeSet<_>>().into_iter().collect();
 }
 
 /// Parses `PORT[-PORT][/PROTOCOL]`. Like Docker, it skips a host address and port before it.

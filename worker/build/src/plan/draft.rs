@@ -1,6 +1,7 @@
 //! The state of a stage while it is planned, and what the names in `FROM` and `--from` refer to.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_image::{ImageConfig, Platform, Reference};
 
 use super::config::Editor;
@@ -16,7 +17,7 @@ pub(super) struct Draft {
     pub(super) uses: Vec<(Origin, usize)>,
     pub(super) error: Option<BuildError>,
     /// The arguments that have a value which no `ENV` hides. Stages that are based on this one inherit them.
-    pub(super) args: SortedMap<String, String>,
+    pub(super) args: BTreeMap<String, String>,
     /// The size of its history entries and those of the stages below it. Each stage that is built has its own copy.
     pub(super) history_bytes: usize,
 }
@@ -41,7 +42,7 @@ impl StagePlanner<'_> {
         &self.draft.stage.config
     }
 
-    pub(super) fn args(&self) -> &SortedMap<String, String> {
+    pub(super) fn args(&self) -> &BTreeMap<String, String> {
         &self.draft.args
     }
 

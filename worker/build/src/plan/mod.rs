@@ -12,9 +12,7 @@ mod stage;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
-
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) use chmod::Chmod;
 pub use config::apply_changes;
@@ -41,7 +39,7 @@ pub(crate) enum Planned {
 #[derive(Debug)]
 pub(crate) struct Plan {
     /// By position in the Dockerfile. A stage uses only earlier ones, and the last is the target.
-    pub(crate) stages: SortedMap<usize, Stage>,
+    pub(crate) stages: BTreeMap<usize, Stage>,
     /// Build arguments that the Dockerfile never declares.
     pub(crate) unused_args: Vec<String>,
 }
@@ -104,7 +102,7 @@ struct Inputs<'a> {
     request: &'a BuildRequest,
     images: &'a HashMap<ImageName, ImageConfig>,
     /// The predefined arguments and those before the first `FROM`.
-    globals: SortedMap<String, String>,
+    globals: BTreeMap<String, String>,
     target: usize,
     budget: Budget,
 }
@@ -127,7 +125,7 @@ pub(crate) fn plan(
         let draft = Draft::plan(&inputs, &drafts)?;
         drafts.push(draft);
     }
-    let (mut needed, mut missing) = (SortedSet::from([target]), HashMap::new());
+    let (mut needed, mut missing) = (BTreeSet::from([target]), HashMap::new());
     for (index, draft) in drafts.iter().enumerate().rev() {
         let uses = if needed.contains(&index) { draft.uses.as_slice() } else { &[] };
         for (origin, line) in uses {
@@ -152,7 +150,7 @@ pub(crate) fn plan(
 impl Plan {
     /// Returns the paths that the steps read from a context, or none if they read all of it.
     pub(crate) fn context_paths(&self, name: Option<&str>) -> Vec<String> {
-        let (context, mut paths) = (Origin::Context(name.map(str::to_owned)), SortedSet::new());
+        let (context, mut paths) = (Origin::Context(name.map(str::to_owned)), BTreeSet::new());
         for planned in self.stages.values().flat_map(|stage| &stage.steps) {
             match &planned.action {
                 Action::Copy(copy) if copy.from == context => {
@@ -188,9 +186,9 @@ fn global_args(
     request: &BuildRequest,
     target: usize,
     budget: &Budget,
-) -> Result<SortedMap<String, String>, BuildError> {
+) -> Result<BTreeMap<String, String>, BuildError> {
     request.platform.iter().try_for_each(check_platform)?;
-    let (host, mut globals) = (Platform::host(), SortedMap::new());
+    let (host, mut globals) = (Platform::host(), BTreeMap::new());
     for (prefix, platform) in [("BUILD", &host), ("TARGET", request.platform.as_ref().unwrap_or(&host))] {
         let Platform { os, architecture, variant } = platform;
         let values = [("PLATFORM", &platform.to_string()), ("OS", os), ("ARCH", architecture), ("VARIANT", variant)];
@@ -214,12 +212,12 @@ fn unused_args(Inputs { file, request, globals, .. }: &Inputs<'_>) -> Vec<String
     let instructions = file.stages.iter().flat_map(|stage| &stage.instructions).chain(&file.global_args);
     let declarations = instructions.filter(|instruction| matches!(instruction.kind, Kind::Arg(_)));
     let words = declarations.flat_map(|instruction| instruction.text.split_whitespace().skip(1));
-    let declared: SortedSet<&str> = words.filter_map(|word| word.split('=').next()).collect();
+    let declared: BTreeSet<&str> = words.filter_map(|word| word.split('=').next()).collect();
     let is_predefined = |name: &str| run::is_proxy(name) || name.starts_with("BUILDKIT_") || globals.contains_key(name);
     request.args.keys().filter(|name| !declared.contains(name.as_str()) && !is_predefined(name)).cloned().collect()
 }
 
-fn number_steps(stages: &mut SortedMap<usize, Stage>) {
+fn number_steps(stages: &mut BTreeMap<usize, Stage>) {
     let (total, mut numbers) = (stages.values().map(|stage| 1 + stage.steps.len()).sum(), 1..);
     for stage in stages.values_mut() {
         let shown = 1 + stage.steps.iter().filter(|planned| planned.action != Action::None).count();

@@ -2,8 +2,9 @@
 //!
 //! The plan names secrets but never holds their values, so they cannot reach the history or a cache key.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
-use shoal_collections::SortedMap;
 
 use super::config::command_line;
 use super::draft::{StagePlanner, check_literal_source};
@@ -184,8 +185,8 @@ pub(super) fn plan_run(
 }
 
 /// Programs disagree about the case of these variables, so each is set in both unless the request has both.
-fn proxies(given: &SortedMap<String, String>, scope: &Scope) -> Vec<String> {
-    let mut proxies = SortedMap::new();
+fn proxies(given: &BTreeMap<String, String>, scope: &Scope) -> Vec<String> {
+    let mut proxies = BTreeMap::new();
     for (name, value) in given.iter().filter(|(name, _)| is_proxy(name)) {
         proxies.entry(name.to_ascii_uppercase()).or_insert(value);
         proxies.entry(name.to_ascii_lowercase()).or_insert(value);
@@ -209,7 +210,7 @@ fn network(stage: &StagePlanner<'_>, instruction: &Instruction) -> Result<Networ
 }
 
 /// The fields of one `--mount`. Each is removed when it is used, so that those that remain can be refused.
-struct Fields(SortedMap<String, String>);
+struct Fields(BTreeMap<String, String>);
 
 fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> Result<(), BuildError> {
     let mut fields = Fields::parse(text)?;

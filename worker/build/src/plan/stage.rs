@@ -1,6 +1,7 @@
 //! Plans one stage: its base, its `ONBUILD` triggers, its instructions and the scope of its arguments.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_image::{ImageConfig, Platform};
 use shoal_runtime::defaults::PATH;
 
@@ -26,7 +27,7 @@ impl Draft {
         let from = Step { stage: name, text: printable(&source.from.text), line: source.from.line, ..Step::default() };
         let config = ImageConfig::scratch(request.platform.clone().unwrap_or_else(Platform::host));
         let stage = Stage { base: Origin::Scratch, from, steps: Vec::new(), config, ignores_cache };
-        let draft = Self { stage, uses: Vec::new(), error: None, args: SortedMap::new(), history_bytes: 0 };
+        let draft = Self { stage, uses: Vec::new(), error: None, args: BTreeMap::new(), history_bytes: 0 };
         let (platform, line) = (request.platform.clone(), source.from.line);
         let mut planner = StagePlanner { inputs, earlier, draft, editor: Editor::default(), platform, line };
         planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
@@ -186,8 +187,8 @@ impl StagePlanner<'_> {
 pub(super) fn arguments(
     text: &str,
     scope: &mut Scope,
-    given: &SortedMap<String, String>,
-    inherited: &SortedMap<String, String>,
+    given: &BTreeMap<String, String>,
+    inherited: &BTreeMap<String, String>,
 ) -> Result<Vec<(String, Option<String>)>, BuildError> {
     let mut declared = Vec::new();
     for word in scope.split(text) {

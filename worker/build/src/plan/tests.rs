@@ -14,7 +14,7 @@ fn plan_with(text: &str, request: &BuildRequest) -> Result<(Plan, Vec<Vec<String
             Planned::Ready(plan) => return Ok((plan, rounds)),
             Planned::Needs(names) => {
                 rounds
-                    .push(names.keys().map(|image| image.name.clone()).collect::<SortedSet<_>>().into_iter().collect());
+                    .push(names.keys().map(|image| image.name.clone()).collect::<BTreeSet<_>>().into_iter().collect());
                 images.extend(names.into_keys().map(|name| (name.clone(), image(&name))));
             }
         }
@@ -179,7 +179,7 @@ fn instructions_set_the_configuration() {
     let body = "ENV A=\"a b\" BASE=new\nENV OLD  c \"d\"\nLABEL \"k 1\"=v\nARG PORTS=\"80 53/UDP\"\nEXPOSE $PORTS 81-82 8080:80\n\
                 VOLUME [\"/v\", \"/$BASE\"]\nWORKDIR /a\nWORKDIR ../b/\nUSER u:g\nSTOPSIGNAL SIGINT\nMAINTAINER me\n\
                 HEALTHCHECK --interval=1m --retries=2 CMD check $A\nSHELL [\"bash\", \"-ec\"]\nENTRYPOINT run $A";
-    let request = BuildRequest { labels: SortedMap::from([("k 1".into(), "given".into())]), ..BuildRequest::default() };
+    let request = BuildRequest { labels: BTreeMap::from([("k 1".into(), "given".into())]), ..BuildRequest::default() };
     let image = target_with(&format!("FROM base\n{body}"), &request).config;
     let config = image.config;
     assert_eq!(config.env, ["PATH=/bin", "BASE=new", "A=a b", "OLD=c d"]);
@@ -344,7 +344,7 @@ fn a_declaration_without_a_value_prefers_the_global_one() {
 
 #[test]
 fn a_named_context_replaces_a_stage_however_it_is_reached() {
-    let contexts = SortedMap::from([("base".to_owned(), NamedContext::Image("other".into()))]);
+    let contexts = BTreeMap::from([("base".to_owned(), NamedContext::Image("other".into()))]);
     for target in [Some("base".to_owned()), None] {
         let request = BuildRequest { contexts: contexts.clone(), target, ..BuildRequest::default() };
         let (plan, rounds) =

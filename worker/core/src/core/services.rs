@@ -1,8 +1,8 @@
 //! Computes the backends that may receive new connections from this host.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{NetworkId, NodeId, RouteRecord, ServiceSet, TaskId};
 
 use super::WorkerCore;
@@ -12,8 +12,8 @@ use crate::compose::Traffic;
 impl WorkerCore {
     /// Returns the assigned services without the tasks that should get no new connections from this host.
     pub(super) fn desired_services(&self) -> ServiceSet {
-        let mut published = SortedMap::clone(&self.assignments.services);
-        let mut discovery = SortedMap::clone(&self.assignments.discovery);
+        let mut published = BTreeMap::clone(&self.assignments.services);
+        let mut discovery = BTreeMap::clone(&self.assignments.discovery);
         for service in published.values_mut() {
             if let Some(remaining) = self.connectable(&service.backends, Traffic::Direct, None, |backend| backend.node)
             {
@@ -51,11 +51,11 @@ impl WorkerCore {
     /// removed. `network` is `None` for the ingress network, which the probes themselves use.
     fn connectable<V: Clone>(
         &self,
-        tasks: &SortedMap<TaskId, V>,
+        tasks: &BTreeMap<TaskId, V>,
         traffic: Traffic,
         network: Option<NetworkId>,
         node: impl Fn(&V) -> NodeId,
-    ) -> Option<SortedMap<TaskId, V>> {
+    ) -> Option<BTreeMap<TaskId, V>> {
         let serves = |(task, backend): &(&TaskId, &V)| {
             node(backend) != self.config.node
                 || self.tasks.get(task).is_some_and(|machine| machine.traffic() >= traffic)
@@ -64,7 +64,7 @@ impl WorkerCore {
             return None;
         }
         let serving = tasks.iter().filter(serves).map(|(task, backend)| (*task, backend.clone()));
-        let mut remaining: SortedMap<TaskId, V> = serving.collect();
+        let mut remaining: BTreeMap<TaskId, V> = serving.collect();
         let needs_daemon = |host| network.is_some_and(|network| self.has_tunnel_in_daemon(network, host));
         self.peer_health.remove_unreachable(&mut remaining, needs_daemon, &node);
         (remaining.len() < tasks.len()).then_some(remaining)

@@ -81,7 +81,7 @@ fn an_unknown_move_keeps_its_data_and_waits_for_a_confirmed_leader() {
     ];
     for (stage, expected) in cases {
         let mut moves = restarted(stage);
-        moves.assign(NodeId::from_random(1), true, SortedMap::new());
+        moves.assign(NodeId::from_random(1), true, BTreeMap::new());
         assert_eq!(run(&mut moves, NOW, &Ok(())), [""; 0]);
         assert!(moves.needs_confirmation());
         moves.observe_session(&Input::LeaseRenewed { number: 1 });

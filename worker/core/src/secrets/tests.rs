@@ -1,6 +1,7 @@
 //! Tests template expansion in a container's spec and files.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{
     FileTarget, GenericResources, Id, Labels, Meta, Mount, NodeId, ServiceId, TaskId, TaskSpec, TaskState, TaskStatus,
     TemplateDriver, Timestamp, Version, VolumeOptions,
@@ -127,7 +128,7 @@ fn a_template_error_is_fatal_and_names_the_config() {
     );
     assert_eq!(store_with(&[]).availability(&assigned), Availability::Pending);
     let mut store = store;
-    store.apply(false, SortedMap::from([(SecretOrConfigId::from_random(2), None)]));
+    store.apply(false, BTreeMap::from([(SecretOrConfigId::from_random(2), None)]));
     assert_eq!(store.availability(&assigned), Availability::Pending);
 }
 
@@ -140,7 +141,7 @@ fn a_driver_secret_belongs_to_one_task() {
         let (data, unavailable_reason) = (SensitiveBytes::from(data.to_vec()), unavailable_reason.map(str::to_owned));
         let assignment =
             SecretOrConfigAssignment { kind: SecretOrConfigKind::Secret, data, template: None, unavailable_reason };
-        store.apply(false, SortedMap::from([(reference.id.for_task(assigned.id), Some(Arc::new(assignment)))]));
+        store.apply(false, BTreeMap::from([(reference.id.for_task(assigned.id), Some(Arc::new(assignment)))]));
     };
     let mut store = SecretStore::default();
     deliver(&mut store, b"", Some("the vault is sealed"));

@@ -1,9 +1,9 @@
 //! Shared test helpers that build tasks, assignments and IDs from small numbers.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AssignmentSet, Cidr, FileTarget, GenericResources, Id, Listening, LocalNetwork, Meta, NetworkAssignment,
     NetworkAttachment, NetworkId, NodeDescription, NodeId, PortConfig, PortProtocol, PublishMode,
@@ -97,7 +97,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
             spec_version: Version(1),
             service: service_id(),
             service_name: "web".to_owned(),
-            service_labels: SortedMap::new(),
+            service_labels: BTreeMap::new(),
             slot: u64::from(n),
             node: Some(me()),
             status: assigned(),

@@ -1,10 +1,10 @@
 //! Reads a container's writable layer: lists its changes, or commits it as a new image.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use shoal_collections::SortedMap;
 use shoal_image::archive::{Change, Root, changes, write_layer};
 use shoal_image::{HistoryEntry, ImageConfig, ImageId, LayerChain, NewImage, Reference, timestamp_now};
 
@@ -28,7 +28,7 @@ pub struct CommitOptions {
 
 impl Files {
     /// Lists how a container's root file system differs from its image.
-    pub async fn changes(self: &Arc<Self>, reference: &str) -> Result<SortedMap<PathBuf, Change>, ContainerError> {
+    pub async fn changes(self: &Arc<Self>, reference: &str) -> Result<BTreeMap<PathBuf, Change>, ContainerError> {
         let access = self.open_files(reference, Scope::RootOnly).await?;
         let this = self.clone();
         unbounded(move || {

@@ -1,5 +1,6 @@
 //! Copies files out of and into a container, as tar archives.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -8,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use rustix::io::Errno;
-use shoal_collections::SortedMap;
 use shoal_image::archive::{ExtractOptions, Root, TarError, decoder, extract};
 use shoal_runtime::limits::ACCOUNT_FILE_BYTES_MAX;
 
@@ -71,7 +71,7 @@ impl Files {
         unbounded(move || {
             let stat = request.stat(access.tree())?;
             let walk = access.tree().walk(request.path.as_path()).map_err(|error| request.failed(error))?;
-            this.containers.publish(&access.record.id, "archive-path", SortedMap::new());
+            this.containers.publish(&access.record.id, "archive-path", BTreeMap::new());
             Ok((stat, send_archive(access, walk, move |relative| Some(request.path.entry_name(relative)))))
         })
         .await
@@ -82,7 +82,7 @@ impl Files {
         let access = self.open_files(reference, Scope::RootOnly).await?;
         let request = Request::new(reference, "/");
         let walk = access.root().walk(Path::new("/")).map_err(|error| request.failed(error))?;
-        self.containers.publish(&access.record.id, "export", SortedMap::new());
+        self.containers.publish(&access.record.id, "export", BTreeMap::new());
         Ok(send_archive(access, walk, |relative| (!relative.is_empty()).then(|| relative.to_vec())))
     }
 
@@ -111,7 +111,7 @@ impl Files {
                 let tar = decoder(upload).map_err(|error| TarError::Read(error).into());
                 tar.and_then(|tar| extract(tar, tree, path, options)).map_err(|error| access.archive_error(error))?;
             }
-            this.containers.publish(&access.record.id, "extract-to-dir", SortedMap::new());
+            this.containers.publish(&access.record.id, "extract-to-dir", BTreeMap::new());
             Ok(())
         })
         .await

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use rustix::fs::{CWD, FileType};
 use rustix::mount::{MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_remount, move_mount, unmount};
-use shoal_collections::IndirectSort;
 use shoal_fs::namespace::{in_namespace, in_private_namespace};
 use shoal_fs::overlay;
 use shoal_image::archive::{Entry, EntryKind, ExtractOptions, Extractor, Root, Upper};
@@ -157,7 +156,7 @@ impl ViewOpener {
                 mounts.push(ViewMount { source, target, writable: !record.read_only });
             }
         }
-        mounts.indirect_sort_by_key(|mount| mount.target.components().count());
+        mounts.sort_by_key(|mount| mount.target.components().count());
         Ok(mounts)
     }
 }

@@ -6,12 +6,12 @@
 
 mod update;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use shoal_collections::SortedMap;
 use shoal_network::HostNetworks;
 use shoal_runtime::client::{Keeper, KeeperError};
 use shoal_runtime::failure::Failure;
@@ -143,7 +143,7 @@ impl Lifecycle {
         match self.start_on_request(id, stopped?).await {
             // Another request may have started it.
             Ok(()) | Err(ContainerError::Unchanged(_)) => {
-                self.containers.publish_for(&record, "restart", SortedMap::new())
+                self.containers.publish_for(&record, "restart", BTreeMap::new())
             }
             failed => return failed,
         }
@@ -453,7 +453,7 @@ impl Lifecycle {
         self.health.remove(id);
         self.networks.dns_sockets().remove(id);
         if let Some(record) = self.containers.remove(id) {
-            self.containers.publish_for(&record, "destroy", SortedMap::new());
+            self.containers.publish_for(&record, "destroy", BTreeMap::new());
         }
         Ok(())
     }
@@ -469,7 +469,7 @@ impl Lifecycle {
         self.containers.publish(
             &record.id,
             "rename",
-            SortedMap::from([("oldName".to_owned(), format!("/{}", record.name))]),
+            BTreeMap::from([("oldName".to_owned(), format!("/{}", record.name))]),
         );
         Ok(())
     }

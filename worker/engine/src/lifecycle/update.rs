@@ -2,9 +2,8 @@
 //!
 //! Limits are applied to the cgroup before they are stored, so a value that the kernel rejects is never stored.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-
-use shoal_collections::SortedMap;
 
 use super::Lifecycle;
 use crate::plan::update_resources;
@@ -27,7 +26,7 @@ impl Lifecycle {
         if never_restarts {
             self.stopper.cancel_restart(&id).await?;
         }
-        self.containers.publish(&id, "update", SortedMap::new());
+        self.containers.publish(&id, "update", BTreeMap::new());
         Ok(())
     }
 

@@ -1,8 +1,9 @@
 //! Parses one entry of a json-file log.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::Deserialize;
-use shoal_collections::SortedMap;
 use shoal_proto::model::Timestamp;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -21,7 +22,7 @@ pub struct LogRecord {
     pub stream: OutputStream,
     pub time: Timestamp,
     /// The labels and environment variables that the log options select.
-    pub details: SortedMap<String, String>,
+    pub details: BTreeMap<String, String>,
     /// Includes the newline, if there was one.
     pub line: Bytes,
 }
@@ -40,7 +41,7 @@ struct JsonLine {
     stream: String,
     time: String,
     #[serde(default)]
-    attrs: Option<SortedMap<String, String>>,
+    attrs: Option<BTreeMap<String, String>>,
     #[serde(default)]
     partial: bool,
 }

@@ -1,9 +1,9 @@
 //! Formats a log line for a collector, with the fields that Docker's log drivers send.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use serde_json::json;
-use shoal_collections::SortedMap;
 use shoal_proto::codec;
 use shoal_proto::model::{LogAddress, LogFormat, SyslogHeader};
 use time::OffsetDateTime;
@@ -120,7 +120,7 @@ impl Message<'_> {
         let source = if self.record.stream == OutputStream::Stderr { "stderr" } else { "stdout" };
         let name = format!("/{}", self.origin.name);
         let own = [("log", text), ("source", source), ("container_id", &self.origin.id), ("container_name", &name)];
-        let fields: SortedMap<&str, &str> = self.attributes().chain(own).collect();
+        let fields: BTreeMap<&str, &str> = self.attributes().chain(own).collect();
         codec::encode(&(self.tag(), self.record.time.0 / 1_000_000_000, fields)).map_err(io::Error::other)
     }
 
@@ -185,7 +185,7 @@ mod tests {
             [&gelf["short_message"], &gelf["timestamp"], &gelf["_a.b"]],
             [&json!("hi"), &json!(1.5), &json!("c")]
         );
-        let (tag, time, fields): (String, u64, SortedMap<String, String>) =
+        let (tag, time, fields): (String, u64, BTreeMap<String, String>) =
             codec::decode(&encode(LogFormat::Fluentd, "hi\n")[0]).unwrap();
         assert_eq!((&*tag, time, &*fields["log"]), ("0123456789ab", 1, "hi"));
         let long = encode(LogFormat::Gelf, &"x".repeat(3000));

@@ -1,12 +1,12 @@
 //! The source's steps of a move: describe what moves, fence it, and then release or drop it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::fs::DirEntryExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_fs::disk::reserve;
 use shoal_image::Platform;
 use shoal_proto::model::{MoveId, MoveSubject, container_id};
@@ -200,7 +200,7 @@ impl Moves {
                 let networks =
                     networks.filter_map(|network| network.id().zip(self.networks.name_of(network))).collect();
                 let ContainerRecord { key, image_id, created_at, mounts, .. } = Arc::unwrap_or_clone(view.record);
-                let names: SortedSet<&str> = mounts.iter().filter_map(MountPoint::volume).collect();
+                let names: BTreeSet<&str> = mounts.iter().filter_map(MountPoint::volume).collect();
                 let names = names.into_iter().map(str::to_owned).collect();
                 (Some(ContainerDescription { key, image_id, created_at, spec, networks }), names)
             }
@@ -231,7 +231,7 @@ impl Moves {
 
 /// Makes `links` hold a hard link to each file of a container's log, and nothing else.
 fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
-    let inodes = |directory: &Path| -> io::Result<SortedMap<OsString, u64>> {
+    let inodes = |directory: &Path| -> io::Result<BTreeMap<OsString, u64>> {
         let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
         let log = entries.iter().filter(|entry| is_log_file(container, &entry.file_name().to_string_lossy()));
         Ok(log.map(|entry| (entry.file_name(), entry.ino())).collect())

@@ -7,7 +7,6 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::IndirectSort;
 use shoal_network::{BridgeLink, ContainerInterface, PortRange};
 use shoal_proto::model::PortProtocol;
 
@@ -158,7 +157,7 @@ fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
             Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
         };
         let mut all: Vec<(u16, u16)> = exposed.iter().filter_map(bounds).collect();
-        all.indirect_sort();
+        all.sort();
         for (first, last) in all {
             match ranges.last_mut().filter(|range| range.protocol == protocol && first <= range.last.saturating_add(1))
             {

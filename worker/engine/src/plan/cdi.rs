@@ -4,13 +4,13 @@
 //! The files are read for each request, because they change when hardware or drivers do. A file with an unknown field is
 //! refused as a whole, so that no device is given without a part of its description.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_runtime::spec as runtime;
 
 use super::devices::{describe, node_like, parse_access};
@@ -65,7 +65,7 @@ struct Registry {
     /// Each file's path and the edits that all of its devices need.
     files: Vec<(PathBuf, Edits)>,
     /// By qualified name: the index in `files` and the device's own edits.
-    devices: SortedMap<String, (usize, Edits)>,
+    devices: BTreeMap<String, (usize, Edits)>,
     /// Why files or devices were left out.
     problems: Vec<String>,
 }
@@ -83,8 +83,8 @@ impl Registry {
         registry
     }
 
-    fn add_directory(&mut self, paths: SortedSet<PathBuf>) {
-        let mut seen = SortedSet::new();
+    fn add_directory(&mut self, paths: BTreeSet<PathBuf>) {
+        let mut seen = BTreeSet::new();
         for path in
             paths.into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "json" || kind == "yaml"))
         {
@@ -114,7 +114,7 @@ impl Registry {
         if !missing.is_empty() {
             return Err(format!("unresolvable CDI devices {}: `docker info` lists the known ones", missing.join(", ")));
         }
-        let (mut applied_files, mut applied_devices) = (SortedSet::new(), SortedSet::new());
+        let (mut applied_files, mut applied_devices) = (BTreeSet::new(), BTreeSet::new());
         for (file, own) in
             names.iter().filter(|name| applied_devices.insert(*name)).filter_map(|name| self.devices.get(name))
         {

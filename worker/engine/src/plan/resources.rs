@@ -1,8 +1,8 @@
 //! Validates a container's resource limits with Docker's messages, and converts them for the runtime.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::Resources;
 use shoal_runtime::defaults::CGROUP_PARENT;
 use shoal_runtime::host::HostSupport;
@@ -12,7 +12,7 @@ use crate::limits::MEMORY_BYTES_MIN;
 use crate::{ContainerDefaults, ContainerError, ContainerSpec};
 
 /// The major and minor numbers of block devices, by their paths on the host.
-pub(super) type DeviceNumbers = SortedMap<String, (u32, u32)>;
+pub(super) type DeviceNumbers = BTreeMap<String, (u32, u32)>;
 
 /// Returns Docker's warning for each limit of the spec that this host cannot enforce. The container runs without those.
 #[must_use]

@@ -1,11 +1,10 @@
 //! Lists how an overlay differs from its lower layers, for `docker diff`. Only the upper directory is walked.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
 };
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::{
     entry::{Entry, EntryKind},
@@ -23,8 +22,8 @@ pub enum Change {
 
 /// Returns the changes by absolute path. As in Docker, a change modifies all parent directories, the content of a
 /// deleted directory is not listed, and files are compared by their metadata.
-pub fn changes(upper: &Path, merged: &Root, lower: &Root) -> Result<SortedMap<PathBuf, Change>, ArchiveError> {
-    let mut comparison = Comparison { merged, lower, changes: SortedMap::new(), new_directory: None };
+pub fn changes(upper: &Path, merged: &Root, lower: &Root) -> Result<BTreeMap<PathBuf, Change>, ArchiveError> {
+    let mut comparison = Comparison { merged, lower, changes: BTreeMap::new(), new_directory: None };
     comparison.add_deleted(Path::new("/")).map_err(|error| ArchiveError::file(b"/", error))?;
     walk_layer(upper, Some(merged), |entry| match entry {
         LayerEntry::Present(found) => {
@@ -38,7 +37,7 @@ pub fn changes(upper: &Path, merged: &Root, lower: &Root) -> Result<SortedMap<Pa
 struct Comparison<'a> {
     merged: &'a Root,
     lower: &'a Root,
-    changes: SortedMap<PathBuf, Change>,
+    changes: BTreeMap<PathBuf, Change>,
     /// The last path that is not a directory in both trees. Everything below it is new.
     new_directory: Option<PathBuf>,
 }
@@ -70,7 +69,7 @@ impl Comparison<'_> {
     /// Compares names instead of reading whiteouts, because an opaque directory deletes files without them.
     fn add_deleted(&mut self, directory: &Path) -> io::Result<()> {
         let Some(present) = if_exists(self.merged.list(directory))? else { return Ok(()) };
-        let present = SortedSet::from_iter(present);
+        let present = BTreeSet::from_iter(present);
         for name in self.lower.list(directory)?.iter().filter(|name| !present.contains(*name)) {
             self.add(&directory.join(name), Change::Deleted);
         }

@@ -16,7 +16,6 @@ use rustix::{
     fs::{Dir, FileType, Mode, OFlags, Stat},
     io::Errno,
 };
-use shoal_collections::IndirectSort;
 use shoal_fs::descriptor_path;
 
 use super::{
@@ -195,7 +194,7 @@ fn portable_xattrs(handle: impl AsFd) -> Result<Xattrs, Errno> {
     for key in names.split(|&byte| byte == 0).filter(is_portable) {
         xattrs.extend(xattr(&handle, key)?.map(|value| (key.to_vec(), value)));
     }
-    xattrs.indirect_sort();
+    xattrs.sort();
     Ok(xattrs)
 }
 
@@ -239,7 +238,7 @@ pub(super) fn list(directory: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     let names = Dir::new(opened)?.map(|entry| entry.map(|entry| entry.file_name().to_bytes().to_vec()));
     let mut names = names.collect::<Result<Vec<_>, _>>()?;
     names.retain(|name| name != b"." && name != b"..");
-    names.indirect_sort();
+    names.sort();
     Ok(names)
 }
 

@@ -1,6 +1,7 @@
 //! Lists the build cache and prunes it, least recently used first, with BuildKit's rules for how much to keep.
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_fs::disk::directory_size;
 
 use super::{
@@ -146,7 +147,7 @@ impl Inner {
         let items = self.cache_items()?;
         let used = items.iter().map(|item| item.entry.reclaimable()).sum();
         let mut excess = options.excess(used, self.disk_space()?.free);
-        let (mut pruned, mut keys) = (Vec::new(), SortedSet::new());
+        let (mut pruned, mut keys) = (Vec::new(), BTreeSet::new());
         for item in items.into_iter().filter(|item| options.allows(&item.entry) && matches(&item.entry)) {
             if excess == Some(0) {
                 break;
@@ -184,7 +185,7 @@ impl Inner {
             };
             items.push(Item { entry, name, is_listed: true });
         }
-        items.indirect_sort_by_key(|item| item.entry.last_used);
+        items.sort_by_key(|item| item.entry.last_used);
         Ok(items)
     }
 
@@ -192,7 +193,7 @@ impl Inner {
         let in_images = self.index.snapshot().referenced().layers;
         let leased = self.leases.lock();
         let steps = self.steps.lock();
-        let by_layer: SortedMap<_, _> =
+        let by_layer: BTreeMap<_, _> =
             steps.by_key.values().filter_map(|step| Some((&step.layers.last()?.chain_id, &step.key))).collect();
         let size = |layer: &StoredLayer| layer.size + layer.blob.as_ref().map_or(0, |blob| blob.size);
         let items = steps.by_key.values().map(|step| {

@@ -5,13 +5,13 @@
 //! refers only to synced content.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{IndirectSort, SortedMap};
 
 use super::Usage;
 use crate::{
@@ -69,7 +69,7 @@ pub(crate) struct StepCache(Mutex<Steps>);
 
 #[derive(Debug)]
 pub(super) struct Steps {
-    pub(super) by_key: SortedMap<Digest, Step>,
+    pub(super) by_key: BTreeMap<Digest, Step>,
     /// When the oldest use that is not yet on disk happened.
     unsaved_since: Option<Instant>,
 }
@@ -187,7 +187,7 @@ impl Steps {
     /// Drops the least recently used records beyond the limit.
     fn evict_surplus(&mut self) {
         let mut by_age: Vec<_> = self.by_key.values().map(|step| (step.usage.last_used, step.key.clone())).collect();
-        by_age.indirect_sort();
+        by_age.sort();
         for (_, key) in &by_age[..by_age.len().saturating_sub(limits::CACHE_STEPS_MAX)] {
             self.by_key.remove(key);
         }

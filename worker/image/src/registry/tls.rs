@@ -21,7 +21,6 @@ use rustls::{
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use shoal_collections::IndirectSort;
 use shoal_syntax::human::byte_size;
 
 use crate::{error::ImageError, limits};
@@ -109,7 +108,7 @@ fn list(directories: &[PathBuf], extensions: &[&str]) -> Result<Vec<PathBuf>, Im
         let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| entry.map(|entry| entry.path())).collect();
         let mut paths = paths.map_err(|error| invalid(directory, error))?;
         paths.retain(|path| path.extension().is_some_and(|own| extensions.iter().any(|wanted| own == *wanted)));
-        paths.indirect_sort();
+        paths.sort();
         found.extend(paths);
     }
     Ok(found)

@@ -3,13 +3,13 @@
 //! The directory starts empty, so everything in it comes from the same layer. A whiteout hides only lower layers and
 //! never removes an entry of its own layer, whichever comes first.
 
+use std::collections::BTreeSet;
 use std::{io::Read, path::Path};
 
 use rustix::{
     fs::{FileType, Mode},
     io::Errno,
 };
-use shoal_collections::SortedSet;
 use shoal_syntax::human::byte_size;
 
 use super::pipeline::Pipeline;
@@ -59,7 +59,7 @@ fn create_entries(mut reader: TarReader<Pipeline<'_>>, target: &Path) -> Result<
         target,
         parent: None,
         directory_times: Vec::new(),
-        implicit_directories: SortedSet::from([PathComponents::new()]),
+        implicit_directories: BTreeSet::from([PathComponents::new()]),
         entries: 0,
         bytes: 0,
         buffer: vec![0; COPY_BUFFER],
@@ -81,7 +81,7 @@ struct Layer<'a> {
     parent: Option<(PathComponents, DirFd)>,
     /// Applied last, because creating a file changes its directory's mtime.
     directory_times: Vec<(PathComponents, (i64, u32))>,
-    implicit_directories: SortedSet<PathComponents>,
+    implicit_directories: BTreeSet<PathComponents>,
     entries: u64,
     bytes: u64,
     buffer: Vec<u8>,

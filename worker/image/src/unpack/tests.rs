@@ -279,7 +279,7 @@ fn whiteouts_are_converted_regardless_of_order() {
     assert!(!is_opaque(&root.join("implied/deep")));
     assert_eq!(fs::read(root.join("brought")).unwrap(), b"b");
     assert_eq!(fs::read(root.join("refilled")).unwrap(), b"r");
-    let names: shoal_collections::SortedSet<_> =
+    let names: std::collections::BTreeSet<_> =
         fs::read_dir(&root).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
     assert!(!names.iter().any(|name| name.starts_with(".wh.")), "{names:?}");
     let implied: Vec<_> = unpacked.implicit_directories.iter().map(|parts| parts.join(&b'/')).collect();

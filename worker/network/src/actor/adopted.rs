@@ -2,7 +2,7 @@
 //!
 //! Setting a link option again does not interrupt traffic.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 use super::Actor;
 use crate::plan::{NetworkPlan, OverlayRecord, Step};
@@ -13,7 +13,7 @@ impl Actor {
     pub(super) fn update_adopted_links(
         &mut self,
         scope: NetworkScope,
-        present: &SortedSet<String>,
+        present: &BTreeSet<String>,
     ) -> Result<(), NetworkError> {
         let mut steps: Vec<Step> = self.networks.values().filter_map(OverlayRecord::tunnel_port).collect();
         for endpoint in self.endpoints.values_mut().filter(|endpoint| endpoint.scope == scope) {

@@ -2,9 +2,8 @@
 //! routes, sysctls, and the bridge membership of container interfaces. Other modules verify FDB entries and firewall
 //! rules.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-
-use shoal_collections::SortedSet;
 
 use super::Actor;
 use super::start::kernel;
@@ -68,7 +67,7 @@ impl Actor {
     }
 
     /// Returns the MAC addresses of the existing bridges. Peers and eBPF programs derive them from the host's addresses.
-    fn bridge_mac_plan(&self, present: &SortedSet<String>) -> NetworkPlan {
+    fn bridge_mac_plan(&self, present: &BTreeSet<String>) -> NetworkPlan {
         let own = self.scopes.values().map(|scope| (&scope.bridge.name, scope.bridge.gateway.address));
         let overlays = self.networks.values().filter_map(|network| Some((&network.bridge, network.spec.node_address?)));
         let locals = self.locals.networks.values().filter(|local| local.spec.medium == LocalMedium::Bridge);
@@ -103,7 +102,7 @@ impl Actor {
     fn desired_network_plan(
         &mut self,
         network: &OverlayRecord,
-        present: &SortedSet<String>,
+        present: &BTreeSet<String>,
     ) -> Result<NetworkPlan, NetworkError> {
         let has_tunnel = network.tunnel.as_ref().is_none_or(|tunnel| present.contains(tunnel));
         let underlay = if has_tunnel {

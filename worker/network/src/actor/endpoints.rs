@@ -1,11 +1,11 @@
 //! Creates and removes container network namespaces, and adopts existing ones after a restart.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::Cidr;
 
 use super::start::link_names;
@@ -177,7 +177,7 @@ impl Actor {
         scope: NetworkScope,
         container_ids: &[String],
     ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
-        let container_ids: SortedSet<&String> = container_ids.iter().collect();
+        let container_ids: BTreeSet<&String> = container_ids.iter().collect();
         let unwanted: Vec<String> = self
             .endpoints
             .iter()
@@ -293,13 +293,13 @@ impl Actor {
     fn remove_orphans(&mut self, scope: NetworkScope) -> Result<(), NetworkError> {
         let state = self.scope(scope)?;
         let (tag, namespaces) = (state.tag, state.files.namespace_files()?);
-        let mut referenced = SortedSet::from([state.bridge.name.clone()]);
+        let mut referenced = BTreeSet::from([state.bridge.name.clone()]);
         referenced.extend(self.tunnel.is_up().then(|| self.tag.tunnel()));
         for network in self.networks.values() {
             referenced.extend(network.tunnel.iter().chain([&network.bridge]).cloned());
         }
         referenced.extend(self.locals.networks.values().map(|local| local.bridge.clone()));
-        let mut files = SortedSet::new();
+        let mut files = BTreeSet::new();
         for record in self.endpoints.values() {
             files.insert(record.layout.namespace.clone());
             referenced.extend(record.layout.interfaces.iter().map(|interface| interface.link.clone()));
@@ -468,7 +468,7 @@ pub(super) fn check_interfaces(interfaces: &[Interface]) -> Result<(), NetworkEr
             });
         }
     }
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     match interfaces.iter().map(Interface::name).find(|name| !seen.insert(name.clone())) {
         None => Ok(()),
         Some(duplicate) => Err(NetworkError::Invalid {

@@ -4,9 +4,8 @@
 //! then is forwarding enabled, so a crash at any point leaves nothing open. Forwarding, marker and filter all outlast the
 //! daemon and its swarm, and end with a reboot: the marker's name contains the boot ID, in case the exec root persists.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-
-use shoal_collections::SortedSet;
 
 use super::Actor;
 use super::start::{kernel, link_names};
@@ -68,7 +67,7 @@ impl Actor {
             return Ok(false);
         }
         // The number of rules does not depend on the host's links, which are slow to list.
-        let changes = forwarding_rules(family, &SortedSet::new()).changes;
+        let changes = forwarding_rules(family, &BTreeSet::new()).changes;
         let rules = changes.iter().filter(|change| matches!(change, Change::Rule(_))).count();
         if found.is_some_and(|chain| chain.uses as usize == rules) {
             return Ok(false);

@@ -1,10 +1,10 @@
 //! Handles to the network actor. Each method sends it a job and returns once the change is applied in the kernel.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -69,8 +69,8 @@ impl NetworkActor {
     }
 
     /// Reads the counters of the routing mesh's ports. There are none while the swarm scope is closed.
-    pub(crate) async fn port_counters(&self) -> Result<SortedMap<PortKey, PortCounters>, NetworkError> {
-        self.call(|actor| actor.swarm_path().map_or(Ok(SortedMap::new()), |mut path| path.read_counters())).await
+    pub(crate) async fn port_counters(&self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
+        self.call(|actor| actor.swarm_path().map_or(Ok(BTreeMap::new()), |mut path| path.read_counters())).await
     }
 
     fn handle(&self, scope: NetworkScope, notifications: &Notifications) -> Networks {
@@ -104,9 +104,9 @@ pub struct Networks {
     scope: NetworkScope,
     tunnel_keys: TunnelKeys,
     tunnel_setup: watch::Receiver<Option<Arc<TunnelSetup>>>,
-    unreachable_peers: watch::Receiver<SortedSet<IpAddr>>,
+    unreachable_peers: watch::Receiver<BTreeSet<IpAddr>>,
     tunnel_blocked: watch::Receiver<bool>,
-    port_conflicts: watch::Receiver<SortedSet<String>>,
+    port_conflicts: watch::Receiver<BTreeSet<String>>,
 }
 
 impl Networks {
@@ -137,7 +137,7 @@ impl Networks {
     }
 
     /// Watches the hosts that do not respond through the WireGuard tunnel.
-    pub(crate) fn unreachable_peers(&self) -> watch::Receiver<SortedSet<IpAddr>> {
+    pub(crate) fn unreachable_peers(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
         self.unreachable_peers.clone()
     }
 
@@ -147,7 +147,7 @@ impl Networks {
     }
 
     /// Watches the service ports that other processes on this host already use, formatted as `PORT/PROTOCOL (HOLDER)`.
-    pub(crate) fn port_conflicts(&self) -> watch::Receiver<SortedSet<String>> {
+    pub(crate) fn port_conflicts(&self) -> watch::Receiver<BTreeSet<String>> {
         self.port_conflicts.clone()
     }
 
@@ -358,7 +358,7 @@ impl Networks {
     }
 
     #[cfg(test)]
-    pub(crate) async fn port_counters(&self) -> SortedMap<PortKey, PortCounters> {
+    pub(crate) async fn port_counters(&self) -> BTreeMap<PortKey, PortCounters> {
         self.actor.port_counters().await.unwrap()
     }
 
@@ -403,4 +403,4 @@ impl Networks {
 }
 
 /// The sorted backends of each virtual IP, for each container that has a resolver.
-pub type ProgrammedVips = SortedMap<String, SortedMap<IpAddr, Vec<IpAddr>>>;
+pub type ProgrammedVips = BTreeMap<String, BTreeMap<IpAddr, Vec<IpAddr>>>;

@@ -4,7 +4,7 @@
 //! Without this table, a client that connects to a published port on ::1 gets no reply. No other client needs it.
 //! Invariant: the table never names a deleted bridge, because the kernel removes a chain together with its interface.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 use super::DataPath;
 use super::start::link_names;
@@ -14,7 +14,7 @@ use crate::netlink::FoundChain;
 
 /// The bridges in the kernel's table, or `None` if that is unknown.
 #[derive(Debug, Default)]
-pub(super) struct Ipv6LoopbackNat(Option<SortedSet<String>>);
+pub(super) struct Ipv6LoopbackNat(Option<BTreeSet<String>>);
 
 impl DataPath<'_> {
     /// Updates the table to match the existing bridges.
@@ -36,17 +36,17 @@ impl DataPath<'_> {
     pub(super) fn check_loopback_nat(&mut self, found: &[FoundChain]) {
         let table = loopback_reply_table(&self.tag.table());
         let own = found.iter().filter(|chain| chain.table == table && chain.uses == 1);
-        let actual: SortedSet<String> = own.map(|chain| chain.name.clone()).collect();
+        let actual: BTreeSet<String> = own.map(|chain| chain.name.clone()).collect();
         if self.loopback_nat.0.as_ref() != Some(&actual) {
             self.loopback_nat.0 = None;
         }
     }
 
     pub(super) fn remove_loopback_nat(&mut self) -> Result<(), NetworkError> {
-        self.apply_loopback_nat(SortedSet::new())
+        self.apply_loopback_nat(BTreeSet::new())
     }
 
-    fn apply_loopback_nat(&mut self, bridges: SortedSet<String>) -> Result<(), NetworkError> {
+    fn apply_loopback_nat(&mut self, bridges: BTreeSet<String>) -> Result<(), NetworkError> {
         if self.loopback_nat.0.as_ref() == Some(&bridges) {
             return Ok(());
         }

@@ -1,9 +1,9 @@
 //! Manages host-local networks, and connects and disconnects running containers. The `macvlan` module handles macvlan
 //! and ipvlan parent interfaces.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::bridge_address::subnet_from_pools;
@@ -23,11 +23,11 @@ use crate::{Attachment, AttachmentNetwork, Endpoint, LocalMedium, LocalNetwork, 
 /// The host-local networks.
 #[derive(Debug, Default)]
 pub(super) struct LocalNetworks {
-    pub(super) networks: SortedMap<NetworkId, LocalRecord>,
+    pub(super) networks: BTreeMap<NetworkId, LocalRecord>,
     /// The most recently allocated address, keyed by network and whether it is IPv4.
-    last_allocated: SortedMap<(NetworkId, bool), IpAddr>,
+    last_allocated: BTreeMap<(NetworkId, bool), IpAddr>,
     /// The subnets chosen for instances of swarm-scoped networks, which may not exist yet. Keyed in the same way.
-    chosen: SortedMap<(NetworkId, bool), Cidr>,
+    chosen: BTreeMap<(NetworkId, bool), Cidr>,
 }
 
 impl LocalNetworks {
@@ -252,7 +252,7 @@ impl Actor {
             return Ok(());
         }
         let interfaces = self.endpoints.values().flat_map(|record| &record.layout.interfaces);
-        let used: SortedSet<AttachmentNetwork> = interfaces.map(|interface| interface.network).collect();
+        let used: BTreeSet<AttachmentNetwork> = interfaces.map(|interface| interface.network).collect();
         let swarm_scoped = self.locals.in_scope(NetworkScope::Swarm).map(|local| local.spec.id);
         let unused = swarm_scoped.filter(|id| !used.contains(&AttachmentNetwork::Local(*id)));
         unused.collect::<Vec<_>>().into_iter().try_for_each(|id| self.remove_local(id))
@@ -298,7 +298,7 @@ impl Actor {
         &mut self,
         scope: NetworkScope,
         spec: LocalNetwork,
-        present: &SortedSet<String>,
+        present: &BTreeSet<String>,
     ) -> Result<LocalRecord, NetworkError> {
         if let LocalMedium::Shared(link) = &spec.medium {
             let link = link.clone();
@@ -321,7 +321,7 @@ impl Actor {
                 name.clone()
             }
             (None, None) => {
-                let names: SortedSet<&str> = self.locals.networks.values().map(|local| local.bridge.as_str()).collect();
+                let names: BTreeSet<&str> = self.locals.networks.values().map(|local| local.bridge.as_str()).collect();
                 let mut numbered = (1..).map(|number| state.tag.user_bridge(number));
                 // If an unowned bridge with this name exists, it is left over from an interrupted create and can be
                 // reused.
@@ -345,7 +345,7 @@ impl Actor {
         others.flat_map(|local| local.spec.subnets()).map(|part| part.subnet).chain(bridge)
     }
 
-    pub(super) fn addresses_on(&self, network: AttachmentNetwork) -> SortedSet<IpAddr> {
+    pub(super) fn addresses_on(&self, network: AttachmentNetwork) -> BTreeSet<IpAddr> {
         let interfaces = self.endpoints.values().flat_map(|record| &record.layout.interfaces);
         let attached = interfaces.filter(|interface| interface.network == network);
         attached.flat_map(Interface::addresses).map(|own| own.address).collect()
@@ -381,7 +381,7 @@ impl DataPath<'_> {
     }
 
     /// Bridges with inter-container communication turned off.
-    pub(super) fn isolated_bridges(&self) -> SortedSet<String> {
+    pub(super) fn isolated_bridges(&self) -> BTreeSet<String> {
         let locals = self.locals();
         let locals = locals.filter(|local| local.spec.isolated && local.spec.medium == LocalMedium::Bridge);
         let default = (!self.config.bridges.inter_container).then_some(&self.bridge.name);
@@ -421,7 +421,7 @@ fn check_subnet(part: &LocalSubnet) -> Result<(), NetworkError> {
 }
 
 fn free_position(interfaces: &[Interface]) -> Result<usize, NetworkError> {
-    let taken: SortedSet<usize> = interfaces.iter().map(|interface| interface.position() as usize).collect();
+    let taken: BTreeSet<usize> = interfaces.iter().map(|interface| interface.position() as usize).collect();
     let free = (0..ATTACHMENTS_MAX).find(|position| !taken.contains(position));
     free.ok_or_else(|| NetworkError::Invalid {
         field: "attachments",

@@ -11,11 +11,10 @@
 
 mod fast_path;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::DataPath;
 use super::start::kernel;
@@ -44,20 +43,20 @@ pub(super) struct MeshForwarding {
     /// Whether programs from a previous build may still be attached.
     previous_build_attached: bool,
     /// The interfaces that this run has attached a program to.
-    attached: SortedSet<String>,
+    attached: BTreeSet<String>,
     /// The bridges behind which tasks publish ports, with their last known interface indexes.
-    bridges: SortedMap<String, (u32, BridgeInfo)>,
+    bridges: BTreeMap<String, (u32, BridgeInfo)>,
     /// All other interfaces, with their indexes.
-    external: SortedMap<String, u32>,
+    external: BTreeMap<String, u32>,
     deny_rules: DenyRules,
     firewall: HostFirewall,
     fast_path: FastPath,
     /// `None` if unknown, because a previous run wrote the map or an update failed part-way.
     hosts: Option<Hosts>,
     /// The other hosts' addresses on the ingress network, once known.
-    other_hosts: Option<SortedSet<IpAddr>>,
+    other_hosts: Option<BTreeSet<IpAddr>>,
     /// The bridge ports that this run has attached a program to.
-    fast_path_ports: SortedSet<String>,
+    fast_path_ports: BTreeSet<String>,
 }
 
 /// How the host's other firewall rules treat forwarded packets.
@@ -291,7 +290,7 @@ impl DataPath<'_> {
         self.mesh.attach(&links).map_err(failed("attach the eBPF programs for published ports"))
     }
 
-    fn find_bridges(&mut self) -> Result<SortedMap<String, (u32, BridgeInfo)>, NetworkError> {
+    fn find_bridges(&mut self) -> Result<BTreeMap<String, (u32, BridgeInfo)>, NetworkError> {
         let half = if self.scope == NetworkScope::Local { PortHalf::Upper } else { PortHalf::Lower };
         let masquerades = self.mesh.firewall.drops_by_default.then_some(half);
         let ingress = self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress);
@@ -314,7 +313,7 @@ impl DataPath<'_> {
             let subnet6 = local.spec.subnet_in(false).map(|part| part.subnet);
             (local.bridge.clone(), BridgeInfo { mac, mtu: local.mtu, subnet, subnet6, masquerades })
         });
-        let mut bridge_map = SortedMap::new();
+        let mut bridge_map = BTreeMap::new();
         for (name, info) in ingress.chain([own]).chain(locals).collect::<Vec<_>>() {
             let link = self.executor.routes.find_link(&name).map_err(kernel("find a bridge"))?;
             bridge_map.extend(link.map(|link| (name, (link.index, info))));
@@ -345,7 +344,7 @@ impl DataPath<'_> {
         }
         let interfaces = self.endpoints().flat_map(|record| &record.layout.interfaces);
         let addresses_of = |interface: &'_ Interface| interface.addresses().map(|own| own.address).collect::<Vec<_>>();
-        let mut links: SortedMap<IpAddr, &str> = interfaces
+        let mut links: BTreeMap<IpAddr, &str> = interfaces
             .flat_map(|interface| {
                 addresses_of(interface).into_iter().map(|address| (address, interface.bridge.as_str()))
             })

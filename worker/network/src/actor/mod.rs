@@ -35,10 +35,9 @@ mod wireguard;
 
 pub use handle::{NetworkActor, Networks, ProgrammedVips};
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
@@ -67,11 +66,11 @@ struct Actor {
     inbox: mpsc::Receiver<Job>,
     executor: Executor,
     /// The scopes that are open.
-    scopes: SortedMap<NetworkScope, ScopeState>,
+    scopes: BTreeMap<NetworkScope, ScopeState>,
     /// Overlay networks. All have swarm scope.
-    networks: SortedMap<NetworkId, OverlayRecord>,
+    networks: BTreeMap<NetworkId, OverlayRecord>,
     locals: local::LocalNetworks,
-    endpoints: SortedMap<String, EndpointRecord>,
+    endpoints: BTreeMap<String, EndpointRecord>,
     /// The VXLAN port of the overlay networks that an earlier run left, until the swarm scope adopts them.
     inherited_port: Option<u16>,
     /// The swarm's virtual IPs, once they are known. Kept for a local scope that opens later.
@@ -85,9 +84,9 @@ struct Actor {
     held_ports: HashMap<String, Vec<HeldPort>>,
     /// The peers programmed into the kernel. A network has no entry if an update failed part-way and the kernel's state
     /// is unknown.
-    peers: SortedMap<NetworkId, PeerTable>,
+    peers: BTreeMap<NetworkId, PeerTable>,
     /// Addresses that belong to other daemons on this same host. They are reached without a tunnel.
-    colocated: SortedMap<NetworkId, SortedSet<IpAddr>>,
+    colocated: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
     tunnel: wireguard::TunnelState,
     fallbacks: Fallbacks,
     verify_schedule: verify::VerifySchedule,
@@ -147,7 +146,7 @@ impl Actor {
 }
 
 /// Completes when a task opens its first SCTP socket. Only the swarm scope has the eBPF program that reports this.
-async fn sctp_socket_opened(scopes: &mut SortedMap<NetworkScope, ScopeState>) -> std::io::Result<()> {
+async fn sctp_socket_opened(scopes: &mut BTreeMap<NetworkScope, ScopeState>) -> std::io::Result<()> {
     match scopes.get_mut(&NetworkScope::Swarm) {
         Some(swarm) => swarm.vip_state.update_needed().await,
         None => std::future::pending().await,

@@ -1,9 +1,9 @@
 //! Manages this host's overlay networks and their remote peers.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::NetworkId;
 
 use super::Actor;
@@ -62,7 +62,7 @@ impl Actor {
         self.load_peers(&record)?;
         if record.spec.kind == NetworkKind::Ingress && self.peers.get(&id).is_some_and(PeerTable::is_empty) {
             // A host with no peers never receives a peer update.
-            self.swarm_path()?.set_other_hosts(SortedSet::new())?;
+            self.swarm_path()?.set_other_hosts(BTreeSet::new())?;
         }
         self.swarm_path()?.update_links()
     }
@@ -136,9 +136,9 @@ impl Actor {
             Some(known) => known.clone(),
             None => self.peers_in_kernel(&network)?,
         };
-        let local: SortedSet<IpAddr> = self.local_addresses(id).chain(network.spec.node_address).collect();
+        let local: BTreeSet<IpAddr> = self.local_addresses(id).chain(network.spec.node_address).collect();
         let mut new = PeerTable::new();
-        let mut colocated = SortedSet::new();
+        let mut colocated = BTreeSet::new();
         for peer in peers {
             for address in &peer.addresses {
                 if peer.host == self.swarm.data_path_addr {

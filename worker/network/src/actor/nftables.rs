@@ -1,8 +1,8 @@
 //! Maintains the host's nftables table: applies the desired rules, verifies them and repairs drift.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::DataPath;
@@ -28,9 +28,9 @@ use crate::{NetworkError, NetworkKind, PublishedService};
 pub(super) struct KnownRules {
     rules: HostRules,
     /// The desired ports of services, with the tasks' allocated addresses, whether or not a local network reaches them.
-    services: SortedMap<PortKey, PortGroup>,
+    services: BTreeMap<PortKey, PortGroup>,
     /// Tasks, by allocated address, that do not listen on an IP family.
-    not_listening: SortedSet<(IpAddr, IpFamily)>,
+    not_listening: BTreeSet<(IpAddr, IpFamily)>,
     /// False after a restart until the services are set. Until then the table keeps the previous run's entries.
     services_known: bool,
     /// False if the table may differ from `rules`.
@@ -59,7 +59,7 @@ impl KnownRules {
         self.services_known
     }
 
-    pub(super) fn services(&self) -> &SortedMap<PortKey, PortGroup> {
+    pub(super) fn services(&self) -> &BTreeMap<PortKey, PortGroup> {
         &self.services
     }
 
@@ -127,13 +127,13 @@ impl DataPath<'_> {
     }
 
     /// Returns the ports that services publish, including those that another process has bound.
-    pub(super) fn published_ports(&self) -> impl Iterator<Item = (PortProtocol, &SortedMap<u16, u16>)> {
+    pub(super) fn published_ports(&self) -> impl Iterator<Item = (PortProtocol, &BTreeMap<u16, u16>)> {
         self.rules.services.iter().map(ports_of)
     }
 
     /// Flushes the conntrack entries of those `addresses` that no service, container or peer uses any more.
     pub(super) fn flush_connections(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
-        let mut unused: SortedSet<IpAddr> = addresses.into_iter().collect();
+        let mut unused: BTreeSet<IpAddr> = addresses.into_iter().collect();
         if !self.rules.services_known || self.networks.keys().any(|id| !self.peers.contains_key(id)) {
             // Not all addresses in use are known yet. Stale entries are handled once they are.
             return;
@@ -269,7 +269,7 @@ impl DataPath<'_> {
             (self.rules.filters, self.rules.verdicts_current) = (filters, false);
             self.update_rules()?;
         }
-        let found: SortedMap<String, u32> =
+        let found: BTreeMap<String, u32> =
             found.into_iter().filter(|chain| chain.table == table).map(|chain| (chain.name, chain.uses)).collect();
         changed.extend((found != expected).then_some(table));
         let mut differences: Vec<String> =
@@ -282,7 +282,7 @@ impl DataPath<'_> {
 
     fn port_differences(&mut self) -> std::io::Result<Vec<String>> {
         let (table, firewall) = (self.tag.table(), self.executor.firewall());
-        let (mut services, mut container_ports) = (SortedMap::new(), SortedMap::new());
+        let (mut services, mut container_ports) = (BTreeMap::new(), BTreeMap::new());
         for (index, family) in IpFamily::BOTH.into_iter().enumerate() {
             let found = published(firewall, &table, (SERVICES[index], REFUSED_PORTS[index]), TARGET_PORTS[index])?;
             services.extend(found.into_iter().map(|(key, targets)| ((family, key), targets)));
@@ -299,8 +299,8 @@ impl DataPath<'_> {
         let targets = |(port, target, backends): (FamilyPort, u16, &[IpAddr])| {
             (port, backends.iter().map(|address| (*address, target)).collect())
         };
-        let mut desired: SortedMap<FamilyPort, Vec<Target>> = self.rules.rules.service_ports().map(targets).collect();
-        desired.values_mut().for_each(|targets| targets.indirect_sort());
+        let mut desired: BTreeMap<FamilyPort, Vec<Target>> = self.rules.rules.service_ports().map(targets).collect();
+        desired.values_mut().for_each(|targets| targets.sort());
         let mut differences = compare(&desired, &services, name, target);
         let desired = self.rules.rules.host_ports.iter().map(|(key, target)| (*key, vec![*target])).collect();
         differences.extend(compare(&desired, &container_ports, |(_, port_key)| name(port_key), target));
@@ -375,7 +375,7 @@ impl DataPath<'_> {
             services,
             tunnel: self.tunnel_guard(),
             overlay_port: self.overlay_port,
-            verdicts: SortedMap::new(),
+            verdicts: BTreeMap::new(),
         };
         rules.verdicts = if self.rules.verdicts_current && rules.ports().eq(self.rules.rules.ports()) {
             self.rules.rules.verdicts.clone()
@@ -387,7 +387,7 @@ impl DataPath<'_> {
     }
 
     /// Returns the bridges on which the host has an IPv6 address and receives replies.
-    pub(super) fn ipv6_bridges(&self) -> SortedSet<String> {
+    pub(super) fn ipv6_bridges(&self) -> BTreeSet<String> {
         let ranges = self.source_ranges().into_iter().map(|range| (range.link, range.subnet));
         let locals = self.local_ranges().into_iter().map(|range| (range.link, range.subnet));
         ranges.chain(locals).filter(|(_, subnet)| subnet.address.is_ipv6()).map(|(link, _)| link).collect()
@@ -414,8 +414,8 @@ impl DataPath<'_> {
     }
 
     /// Returns the DNAT targets of ports that individual containers publish, one for each IP family.
-    fn host_port_targets(&self) -> SortedMap<(Option<IpAddr>, FamilyPort), Target> {
-        let mut dnat = SortedMap::new();
+    fn host_port_targets(&self) -> BTreeMap<(Option<IpAddr>, FamilyPort), Target> {
+        let mut dnat = BTreeMap::new();
         for endpoint in self.endpoints() {
             let addresses = || endpoint.layout.port_interface().into_iter().flat_map(Interface::addresses);
             for port in &endpoint.endpoint.host_ports {
@@ -433,11 +433,11 @@ impl DataPath<'_> {
 
     /// Returns the DNAT targets of services' ports for both IP families. Targets that no local network reaches are
     /// omitted, because their packets would follow the default route.
-    fn service_targets(&self) -> SortedMap<FamilyPort, PortGroup> {
+    fn service_targets(&self) -> BTreeMap<FamilyPort, PortGroup> {
         let ingress_networks = || self.networks.values().filter(|network| network.spec.kind == NetworkKind::Ingress);
         let mut families = vec![IpFamily::V4];
         families.extend(ingress_networks().any(|network| network.spec.has_ipv6()).then_some(IpFamily::V6));
-        let mut dnat = SortedMap::new();
+        let mut dnat = BTreeMap::new();
         for (id, group) in &self.rules.services {
             let mut ports = group.ports.clone();
             for (_, taken) in self.port_reservations.taken_everywhere().filter(|(protocol, _)| *protocol == id.0) {
@@ -465,7 +465,7 @@ impl DataPath<'_> {
     }
 }
 
-fn ports_of<'a>((id, group): (&PortKey, &'a PortGroup)) -> (PortProtocol, &'a SortedMap<u16, u16>) {
+fn ports_of<'a>((id, group): (&PortKey, &'a PortGroup)) -> (PortProtocol, &'a BTreeMap<u16, u16>) {
     (id.0, &group.ports)
 }
 

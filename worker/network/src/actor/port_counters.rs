@@ -3,10 +3,9 @@
 //! Each packet is forwarded by one backend, so a port's traffic is the sum of the two. Invariant: a failure to set up
 //! counters is logged, and affects neither forwarding nor the result of a verification.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::DataPath;
 use super::start::kernel;
@@ -42,7 +41,7 @@ impl DataPath<'_> {
     pub(super) fn check_counters(&mut self, found: &[FoundChain]) {
         let table = counter_table(&self.tag.table());
         let own = found.iter().filter(|chain| chain.table == table);
-        let chains: SortedMap<&str, usize> = own.map(|chain| (chain.name.as_str(), chain.uses as usize)).collect();
+        let chains: BTreeMap<&str, usize> = own.map(|chain| (chain.name.as_str(), chain.uses as usize)).collect();
         let is_intact = counter_chains().iter().all(|(name, rules)| chains.get(name) == Some(rules));
         if !is_intact && !self.ports_to_count().is_empty() {
             self.update_counters();
@@ -50,7 +49,7 @@ impl DataPath<'_> {
     }
 
     /// Reads the counters from the kernel.
-    pub(super) fn read_counters(&mut self) -> Result<SortedMap<PortKey, PortCounters>, NetworkError> {
+    pub(super) fn read_counters(&mut self) -> Result<BTreeMap<PortKey, PortCounters>, NetworkError> {
         let failed = || kernel("read the counters of published ports");
         let counted = self.mesh.counters().map(|map| map.read()).transpose();
         let mut counted = counted.map_err(io::Error::other).map_err(failed())?.unwrap_or_default();
@@ -69,18 +68,18 @@ impl DataPath<'_> {
         Ok(counted)
     }
 
-    fn ports_to_count(&self) -> SortedSet<PortKey> {
-        if self.config.count_port_traffic { counted_ports(self.rules.services()) } else { SortedSet::new() }
+    fn ports_to_count(&self) -> BTreeSet<PortKey> {
+        if self.config.count_port_traffic { counted_ports(self.rules.services()) } else { BTreeSet::new() }
     }
 
-    fn write_counter_table(&mut self, ports: &SortedSet<PortKey>) -> io::Result<()> {
+    fn write_counter_table(&mut self, ports: &BTreeSet<PortKey>) -> io::Result<()> {
         let table = self.tag.table();
-        let mut present: Vec<SortedSet<PortKey>> = Vec::new();
+        let mut present: Vec<BTreeSet<PortKey>> = Vec::new();
         for set in COUNTER_SETS {
             present
                 .push(element_counters(self.executor.firewall(), &counter_table(&table), set)?.into_keys().collect());
         }
-        if ports.is_empty() && present.iter().all(SortedSet::is_empty) {
+        if ports.is_empty() && present.iter().all(BTreeSet::is_empty) {
             return Ok(());
         }
         self.commit_own(&counter_rules(&table, &present, ports))

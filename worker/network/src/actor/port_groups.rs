@@ -1,8 +1,8 @@
 //! Validates the published services and groups their ports by protocol. It does no I/O.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, PortProtocol};
 
 use crate::config::stable_hash;
@@ -13,10 +13,10 @@ use crate::{Backend, NetworkError, PublishedService};
 pub(super) fn port_groups(
     services: &[PublishedService],
     node: NodeId,
-) -> Result<SortedMap<PortKey, PortGroup>, NetworkError> {
-    let (mut groups, mut seen) = (SortedMap::new(), SortedSet::new());
+) -> Result<BTreeMap<PortKey, PortGroup>, NetworkError> {
+    let (mut groups, mut seen) = (BTreeMap::new(), BTreeSet::new());
     for service in services {
-        let mut by_protocol: SortedMap<PortProtocol, SortedMap<u16, u16>> = SortedMap::new();
+        let mut by_protocol: BTreeMap<PortProtocol, BTreeMap<u16, u16>> = BTreeMap::new();
         for port in &service.ports {
             if port.published == 0 || !seen.insert((port.protocol, port.published)) {
                 return Err(NetworkError::Invalid {
@@ -28,7 +28,7 @@ pub(super) fn port_groups(
             by_protocol.entry(port.protocol).or_default().insert(port.published, port.target);
         }
         let mut tasks: Vec<_> = service.backends.iter().map(|backend| (backend.task_id, backend.address)).collect();
-        tasks.indirect_sort();
+        tasks.sort();
         for (protocol, ports) in by_protocol {
             let Some(&lowest) = ports.keys().next() else { continue };
             let mut backends: Vec<IpAddr> = tasks.iter().map(|(_, address)| *address).collect();
@@ -42,7 +42,7 @@ pub(super) fn port_groups(
 }
 
 /// Returns the tasks that do not listen on an IP family, with that family.
-pub(super) fn not_listening(services: &[PublishedService]) -> SortedSet<(IpAddr, IpFamily)> {
+pub(super) fn not_listening(services: &[PublishedService]) -> BTreeSet<(IpAddr, IpFamily)> {
     let backends = services.iter().flat_map(|service| &service.backends);
     let missing_family = |backend: &Backend| {
         let family = IpFamily::BOTH.into_iter().find(|family| !backend.listening.accepts(*family == IpFamily::V4));

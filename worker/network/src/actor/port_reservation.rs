@@ -6,11 +6,11 @@
 //! port there and the service gets it on all other addresses. During a migration, a port that Docker frees is
 //! forwarded at once.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::PortProtocol;
 use tokio::sync::watch;
 
@@ -24,13 +24,13 @@ use crate::{HostPort, NetworkError};
 /// Tracks who owns each port that services publish.
 #[derive(Debug)]
 pub(super) struct PortReservations {
-    reserved: SortedMap<PortKey, HeldPort>,
+    reserved: BTreeMap<PortKey, HeldPort>,
     /// For ports that are not reserved yet, the time since which they have been free.
-    free_since: SortedMap<PortKey, Instant>,
+    free_since: BTreeMap<PortKey, Instant>,
     /// Ports that other processes have bound.
-    taken: SortedMap<PortKey, PortConflict>,
+    taken: BTreeMap<PortKey, PortConflict>,
     /// The same conflicts in human-readable form.
-    conflicts: watch::Sender<SortedSet<String>>,
+    conflicts: watch::Sender<BTreeSet<String>>,
     migration_marker: Option<PathBuf>,
 }
 
@@ -91,11 +91,11 @@ impl PortConflict {
 }
 
 impl PortReservations {
-    pub(super) fn new(conflicts: watch::Sender<SortedSet<String>>, migration_marker: Option<PathBuf>) -> Self {
+    pub(super) fn new(conflicts: watch::Sender<BTreeSet<String>>, migration_marker: Option<PathBuf>) -> Self {
         Self {
-            reserved: SortedMap::new(),
-            free_since: SortedMap::new(),
-            taken: SortedMap::new(),
+            reserved: BTreeMap::new(),
+            free_since: BTreeMap::new(),
+            taken: BTreeMap::new(),
             conflicts,
             migration_marker,
         }
@@ -109,7 +109,7 @@ impl PortReservations {
     /// Returns the ports that other processes have bound on specific addresses.
     pub(super) fn taken_addresses(&self) -> impl Iterator<Item = (IpAddr, PortKey)> {
         let addresses = |taken: &PortConflict| match &taken.at {
-            BoundAt::Everywhere => SortedSet::new(),
+            BoundAt::Everywhere => BTreeSet::new(),
             BoundAt::Addresses(addresses) => addresses.clone(),
         };
         self.taken.iter().flat_map(move |(key, taken)| addresses(taken).into_iter().map(|address| (address, *key)))
@@ -132,10 +132,10 @@ impl PortReservations {
 
     /// Reserves the desired ports that have been free for at least `grace`, and releases those no longer desired. If
     /// `grace` is `None`, only checks new ports. Returns whether the set of conflicts changed.
-    fn reconcile(&mut self, desired: &SortedSet<PortKey>, grace: Option<Duration>) -> bool {
+    fn reconcile(&mut self, desired: &BTreeSet<PortKey>, grace: Option<Duration>) -> bool {
         self.reserved.retain(|key, _| desired.contains(key));
         self.free_since.retain(|key, _| desired.contains(key));
-        let mut taken = SortedMap::new();
+        let mut taken = BTreeMap::new();
         for key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
             let is_known = self.free_since.contains_key(key) || self.taken.contains_key(key);
             if self.reserved.contains_key(key) || (grace.is_none() && is_known) {
@@ -173,7 +173,7 @@ impl PortReservations {
         for (key, taken) in taken.iter().filter(|(key, taken)| self.taken.get(key) != Some(taken)) {
             taken.warn(*key);
         }
-        let conflicts: SortedSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
+        let conflicts: BTreeSet<String> = taken.iter().filter_map(|(key, taken)| taken.describe(*key)).collect();
         self.conflicts.send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
         let differs = taken != self.taken;
         self.taken = taken;
@@ -184,8 +184,8 @@ impl PortReservations {
 impl DataPath<'_> {
     /// Returns the published ports to reserve. Of a large range, it returns only those that some socket has, so that
     /// their conflicts are found.
-    fn ports_to_bind(&self) -> SortedSet<PortKey> {
-        let (mut keys, mut in_use) = (SortedSet::new(), SortedMap::new());
+    fn ports_to_bind(&self) -> BTreeSet<PortKey> {
+        let (mut keys, mut in_use) = (BTreeSet::new(), BTreeMap::new());
         for (protocol, ports) in self.published_ports() {
             if ports.len() <= RESERVED_PORTS_MAX {
                 keys.extend(ports.keys().map(|port| (protocol, *port)));

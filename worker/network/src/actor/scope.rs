@@ -4,9 +4,9 @@
 //! whole tables and programs without touching those that serve standalone containers. Running hosts have these names, so
 //! they must not change.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId};
 
 use super::Actor;
@@ -61,14 +61,14 @@ pub(super) struct DataPath<'a> {
     pub(super) bridge: &'a LocalBridge,
     pub(super) preserves_client_ip: bool,
     /// The overlay networks of this scope, so empty for the local scope.
-    pub(super) networks: &'a SortedMap<NetworkId, OverlayRecord>,
+    pub(super) networks: &'a BTreeMap<NetworkId, OverlayRecord>,
     /// The VXLAN port, to which containers of neither scope may send.
     pub(super) overlay_port: Option<u16>,
-    pub(super) peers: &'a SortedMap<NetworkId, PeerTable>,
-    pub(super) colocated: &'a SortedMap<NetworkId, SortedSet<IpAddr>>,
+    pub(super) peers: &'a BTreeMap<NetworkId, PeerTable>,
+    pub(super) colocated: &'a BTreeMap<NetworkId, BTreeSet<IpAddr>>,
     pub(super) fallbacks: &'a Fallbacks,
     /// The endpoints of both scopes.
-    pub(super) all_endpoints: &'a SortedMap<String, EndpointRecord>,
+    pub(super) all_endpoints: &'a BTreeMap<String, EndpointRecord>,
     all_locals: &'a LocalNetworks,
 
     pub(super) executor: &'a mut Executor,
@@ -97,7 +97,7 @@ impl Actor {
     }
 
     pub(super) fn data_path(&mut self, scope: NetworkScope) -> Result<DataPath<'_>, NetworkError> {
-        static NO_NETWORKS: SortedMap<NetworkId, OverlayRecord> = SortedMap::new();
+        static NO_NETWORKS: BTreeMap<NetworkId, OverlayRecord> = BTreeMap::new();
         let state = self.scopes.get_mut(&scope).ok_or(NetworkError::ScopeClosed(scope))?;
         let port = self.networks.values().map(|network| network.spec.data_path_port).next();
         Ok(DataPath {
@@ -161,7 +161,7 @@ impl Actor {
             state.files.save(&NetworkState {
                 bridge_subnet: Some(state.bridge.gateway),
                 data_path_addr: is_swarm.then_some(self.swarm.data_path_addr),
-                networks: if is_swarm { self.networks.clone() } else { SortedMap::new() },
+                networks: if is_swarm { self.networks.clone() } else { BTreeMap::new() },
                 locals: self.locals.in_scope(*scope).map(|local| (local.spec.id, local.clone())).collect(),
             })
         })

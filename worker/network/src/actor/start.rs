@@ -1,11 +1,10 @@
 //! Starts the network thread, and opens and closes its scopes. Opening a scope adopts what an earlier run left.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 use std::sync::mpsc::sync_channel;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::Cidr;
 use tokio::sync::{mpsc, watch};
 
@@ -64,18 +63,18 @@ impl Actor {
             tag,
             inbox,
             executor,
-            scopes: SortedMap::new(),
-            networks: SortedMap::new(),
+            scopes: BTreeMap::new(),
+            networks: BTreeMap::new(),
             locals: LocalNetworks::default(),
-            endpoints: SortedMap::new(),
+            endpoints: BTreeMap::new(),
             inherited_port: inherited.networks.values().map(|network| network.spec.data_path_port).next(),
             vips: None,
             is_leaving: false,
             last_number: 0,
             reply_hook: ReplyHook::default(),
             held_ports: HashMap::new(),
-            peers: SortedMap::new(),
-            colocated: SortedMap::new(),
+            peers: BTreeMap::new(),
+            colocated: BTreeMap::new(),
             tunnel: TunnelState::default(),
             fallbacks: Fallbacks::default(),
             verify_schedule: VerifySchedule::open().map_err(kernel("subscribe to network changes"))?,
@@ -134,7 +133,7 @@ impl Actor {
         &mut self,
         scope: NetworkScope,
         reserved: &[Cidr],
-        port_conflicts: watch::Sender<SortedSet<String>>,
+        port_conflicts: watch::Sender<BTreeSet<String>>,
     ) -> Result<Option<IpAddr>, NetworkError> {
         let (tag, directory) = (self.config.tag(scope), self.config.directory(scope));
         let files = StateFiles::new(directory.clone());
@@ -275,7 +274,7 @@ pub(super) fn underlay_mtu(link: Option<&FoundLink>) -> u32 {
     }
 }
 
-pub(super) fn link_names(executor: &mut Executor) -> Result<SortedSet<String>, NetworkError> {
+pub(super) fn link_names(executor: &mut Executor) -> Result<BTreeSet<String>, NetworkError> {
     let links = executor.routes.links().map_err(kernel("list links"))?;
     Ok(links.into_iter().map(|link| link.name).collect())
 }

@@ -6,10 +6,9 @@
 //! A full verification takes time for every container. A host with many therefore runs it only after the kernel has
 //! reported a change, and at longer intervals for eBPF maps and other state that has no notifications.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fmt::Display;
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::Actor;
 use super::start::kernel;
@@ -135,12 +134,12 @@ impl Actor {
 
 /// Returns one line for each key whose actual values differ from the desired ones.
 pub(super) fn compare<K: Ord, V: PartialEq>(
-    desired: &SortedMap<K, Vec<V>>,
-    actual: &SortedMap<K, Vec<V>>,
+    desired: &BTreeMap<K, Vec<V>>,
+    actual: &BTreeMap<K, Vec<V>>,
     name: impl Fn(&K) -> String,
     value: impl Fn(&V) -> String,
 ) -> Vec<String> {
-    let keys: SortedSet<&K> = desired.keys().chain(actual.keys()).collect();
+    let keys: BTreeSet<&K> = desired.keys().chain(actual.keys()).collect();
     let differing = keys.into_iter().filter(|key| desired.get(key) != actual.get(key));
     let line = |key: &K| {
         let list = |values: Option<&Vec<V>>| match values {
@@ -155,12 +154,11 @@ pub(super) fn compare<K: Ord, V: PartialEq>(
 
 /// Like [`compare`], for maps with one value per key.
 pub(super) fn compare_each<K: Ord + Clone, V: PartialEq + Clone + Display>(
-    desired: &SortedMap<K, V>,
-    actual: &SortedMap<K, V>,
+    desired: &BTreeMap<K, V>,
+    actual: &BTreeMap<K, V>,
     name: impl Fn(&K) -> String,
 ) -> Vec<String> {
-    let listed =
-        |table: &SortedMap<K, V>| table.iter().map(|(key, value)| (key.clone(), vec![value.clone()])).collect();
+    let listed = |table: &BTreeMap<K, V>| table.iter().map(|(key, value)| (key.clone(), vec![value.clone()])).collect();
     compare(&listed(desired), &listed(actual), name, V::to_string)
 }
 

@@ -7,12 +7,12 @@
 mod ebpf;
 mod nftables;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 
 use super::DataPath;
@@ -38,12 +38,12 @@ pub(super) struct VipState {
 /// The desired virtual IPs and the namespaces that use them.
 #[derive(Debug, Default)]
 pub(super) struct DesiredVips {
-    vips: SortedMap<NetworkId, Vips>,
+    vips: BTreeMap<NetworkId, Vips>,
     /// Whether `vips` has been set since startup.
     vips_known: bool,
-    namespaces: SortedMap<String, ContainerNetns>,
+    namespaces: BTreeMap<String, ContainerNetns>,
     /// Containers from a previous run whose resolver has not been reopened yet.
-    inherited: SortedSet<String>,
+    inherited: BTreeSet<String>,
 }
 
 /// A container's namespace.
@@ -72,7 +72,7 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
     /// Forgets a namespace that is being removed.
     fn remove_namespace(&mut self, container: &str, netns: Option<&ContainerNetns>, executor: &mut Executor);
     /// Forgets every namespace except these, which are the only ones of this daemon that exist.
-    fn retain_namespaces(&mut self, cookies: &SortedSet<u64>);
+    fn retain_namespaces(&mut self, cookies: &BTreeSet<u64>);
     /// Sets up ping replies for virtual IPs on the bridges of `networks`, if nothing in the namespaces handles them.
     fn update_ping_responders(&mut self, networks: &[&OverlayRecord], executor: &mut Executor);
     /// Reads the kernel state back and repairs it. Returns the differences found.
@@ -87,7 +87,7 @@ pub(super) trait VipTranslator: fmt::Debug + Send {
         &mut self,
         desired: &DesiredVips,
         executor: &mut Executor,
-    ) -> Result<SortedMap<String, Vips>, NetworkError>;
+    ) -> Result<BTreeMap<String, Vips>, NetworkError>;
     /// Returns a notifier that fires when a namespace needs additional rules. The caller must then reapply the virtual
     /// IPs.
     fn notifier(&self) -> Result<Option<Notifier>, NetworkError>;
@@ -101,7 +101,7 @@ impl VipState {
         scope: NetworkScope,
         mechanism: Mechanism,
         directory: &Path,
-        inherited: SortedSet<String>,
+        inherited: BTreeSet<String>,
         executor: &mut Executor,
     ) -> Result<Self, NetworkError> {
         let rules = || Box::new(nftables::NftablesTranslator::new(directory.to_owned(), scope));
@@ -133,11 +133,11 @@ impl VipState {
 impl DataPath<'_> {
     /// Sets the backends of all virtual IPs in every namespace.
     pub(super) fn set_virtual_services(&mut self, services: &[VirtualService]) -> Result<(), NetworkError> {
-        let mut vips: SortedMap<NetworkId, Vips> = SortedMap::new();
+        let mut vips: BTreeMap<NetworkId, Vips> = BTreeMap::new();
         for service in services {
             // A backend in the other IP family is not reachable through this address.
             let is_same_family = |task: &IpAddr| task.is_ipv4() == service.address.is_ipv4();
-            let tasks: SortedSet<IpAddr> = service.tasks.iter().copied().filter(is_same_family).collect();
+            let tasks: BTreeSet<IpAddr> = service.tasks.iter().copied().filter(is_same_family).collect();
             vips.entry(service.network).or_default().insert(service.address, tasks.into_iter().collect());
         }
         let previous = std::mem::replace(&mut self.vip_state.desired.vips, vips);
@@ -195,7 +195,7 @@ impl DataPath<'_> {
     /// After a restart, forgets the namespaces that belong to no existing endpoint.
     pub(super) fn prune_vip_namespaces(&mut self) {
         let namespaces = self.endpoints().map(|record| &record.layout.namespace);
-        let cookies: Result<SortedSet<u64>, _> = namespaces.map(|namespace| namespace_cookie(namespace)).collect();
+        let cookies: Result<BTreeSet<u64>, _> = namespaces.map(|namespace| namespace_cookie(namespace)).collect();
         match cookies {
             Ok(cookies) => self.vip_state.translator.retain_namespaces(&cookies),
             Err(error) => tracing::debug!(%error, "failed to prune deleted namespaces from the virtual IP state"),
@@ -210,7 +210,7 @@ impl DataPath<'_> {
     }
 
     /// Returns the virtual IPs programmed in the kernel for each container that has a resolver.
-    pub(super) fn programmed_vips(&mut self) -> Result<SortedMap<String, Vips>, NetworkError> {
+    pub(super) fn programmed_vips(&mut self) -> Result<BTreeMap<String, Vips>, NetworkError> {
         self.vip_state.translator.read_back(&self.vip_state.desired, self.executor)
     }
 
@@ -229,7 +229,7 @@ impl DataPath<'_> {
 
     /// Returns the backend addresses of all virtual IPs.
     pub(super) fn vip_backends(&self) -> impl Iterator<Item = IpAddr> {
-        self.vip_state.desired.vips.values().flat_map(SortedMap::values).flatten().copied()
+        self.vip_state.desired.vips.values().flat_map(BTreeMap::values).flatten().copied()
     }
 }
 
@@ -242,7 +242,7 @@ impl DesiredVips {
 }
 
 /// Returns the virtual IPs that have backends now but had none before.
-fn newly_backed_vips(previous: &SortedMap<NetworkId, Vips>, now: &SortedMap<NetworkId, Vips>) -> Vec<IpAddr> {
+fn newly_backed_vips(previous: &BTreeMap<NetworkId, Vips>, now: &BTreeMap<NetworkId, Vips>) -> Vec<IpAddr> {
     let had_tasks = |network, vip| {
         let tasks = previous.get(network).and_then(|vips| vips.get(vip));
         tasks.is_some_and(|tasks| !tasks.is_empty())

@@ -1,12 +1,12 @@
 //! Manages the device of the WireGuard tunnel for encrypted networks, and this node's keys. Publishes what the tunnel's
 //! process must do, and receives its status. The tunnel exists only while the host has an encrypted network.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NetworkId, TunnelKey};
 
 use super::start::{kernel, underlay_link, underlay_mtu};
@@ -30,9 +30,9 @@ pub(super) struct TunnelState {
     /// The configurations of the device and of the process, while the tunnel is up.
     up: Option<(TunnelDevice, TunnelConfig)>,
     /// The peers on each encrypted network.
-    peers: SortedMap<NetworkId, Vec<TunnelPeer>>,
+    peers: BTreeMap<NetworkId, Vec<TunnelPeer>>,
     /// The encrypted networks of an earlier run whose peers have not been set again.
-    pub(super) adopted: SortedSet<NetworkId>,
+    pub(super) adopted: BTreeSet<NetworkId>,
     /// The keys with which every peer has a session.
     ready_keys: Vec<TunnelKey>,
     /// The received-bytes counter of the probed VXLAN interface, and when it was read.
@@ -135,7 +135,7 @@ impl Actor {
 
     /// Returns the desired configuration of the tunnel device. If the device is not in `present`, stops the tunnel
     /// instead. Its VXLAN interfaces were deleted with it, and recreating them restarts the tunnel.
-    pub(super) fn desired_tunnel_plan(&mut self, present: &SortedSet<String>) -> Result<NetworkPlan, NetworkError> {
+    pub(super) fn desired_tunnel_plan(&mut self, present: &BTreeSet<String>) -> Result<NetworkPlan, NetworkError> {
         match &self.tunnel.up {
             Some((device_config, _)) if present.contains(&device_config.device) => Ok(tunnel_plan(device_config)),
             _ => self.stop_tunnel().map(|()| NetworkPlan::default()),
@@ -223,7 +223,7 @@ impl Actor {
         let TunnelState { keyring: Some(keyring), notifications, up, peers, adopted, .. } = &self.tunnel else {
             return;
         };
-        let all: SortedMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
+        let all: BTreeMap<Ipv6Addr, &TunnelPeer> = peers.values().flatten().map(|peer| (peer.address, peer)).collect();
         let setup = up.as_ref().map(|(_, config)| TunnelSetup {
             config: config.clone(),
             has_all_peers: adopted.is_empty(),

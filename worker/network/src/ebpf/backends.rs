@@ -5,22 +5,21 @@
 //! are written under a new number before the key points to it, and old ones are removed only afterwards. Keys
 //! that get the same backends in one plan share a set, so a port range writes its backends once.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-
-use shoal_collections::SortedMap;
 
 use super::layout::SlotKey;
 
 /// Maps each key to its extra data and its backends. If the list is empty, connections are refused.
-pub(crate) type DesiredSets<K, A, T = Vec<IpAddr>> = SortedMap<K, (A, T)>;
+pub(crate) type DesiredSets<K, A, T = Vec<IpAddr>> = BTreeMap<K, (A, T)>;
 
 /// The contents of the maps, with keys `K` and extra data `A` for each key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SetTables<K, A> {
-    installed: SortedMap<K, SetEntry<A>>,
+    installed: BTreeMap<K, SetEntry<A>>,
     /// The backends of each set that a key refers to.
-    backends: SortedMap<u32, Vec<IpAddr>>,
+    backends: BTreeMap<u32, Vec<IpAddr>>,
     /// Slots that no key refers to, left behind by an interrupted plan.
     orphans: Vec<SlotKey>,
     last_set: u32,
@@ -46,14 +45,14 @@ pub(crate) struct SetEntry<A> {
 
 impl<K, A> Default for SetTables<K, A> {
     fn default() -> Self {
-        Self { installed: SortedMap::new(), backends: SortedMap::new(), orphans: Vec::new(), last_set: 0 }
+        Self { installed: BTreeMap::new(), backends: BTreeMap::new(), orphans: Vec::new(), last_set: 0 }
     }
 }
 
 impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
     /// Builds the state from the entries read from the maps.
-    pub(crate) fn from_maps(entries: SortedMap<K, SetEntry<A>>, mut slots: SortedMap<SlotKey, IpAddr>) -> Self {
-        let mut backends = SortedMap::new();
+    pub(crate) fn from_maps(entries: BTreeMap<K, SetEntry<A>>, mut slots: BTreeMap<SlotKey, IpAddr>) -> Self {
+        let mut backends = BTreeMap::new();
         for &SetEntry { set, count, .. } in entries.values() {
             let read = || (0..count).map_while(|index| slots.remove(&SlotKey { set, index })).collect::<Vec<_>>();
             backends.entry(set).or_insert_with(read);
@@ -71,7 +70,7 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
         // Keys are removed first, to make room in a full map.
         let removed_keys = self.installed.keys().filter(|key| !desired.contains_key(*key));
         let mut changes: Vec<_> = removed_keys.map(|key| SetChange::Removed { key: *key }).collect();
-        let mut new_sets: SortedMap<&[IpAddr], u32> = SortedMap::new();
+        let mut new_sets: BTreeMap<&[IpAddr], u32> = BTreeMap::new();
         for (key, (info, tasks)) in desired {
             let tasks = tasks.as_ref();
             // A swarm has far fewer than 2^32 tasks.
@@ -109,7 +108,7 @@ impl<K: Copy + Ord, A: Copy + PartialEq> SetTables<K, A> {
 }
 
 /// Returns an unused set number. Numbers wrap around, so they are reused as late as possible.
-fn free_set(last: &mut u32, in_use: &SortedMap<u32, Vec<IpAddr>>) -> u32 {
+fn free_set(last: &mut u32, in_use: &BTreeMap<u32, Vec<IpAddr>>) -> u32 {
     loop {
         *last = last.checked_add(1).unwrap_or(1);
         if !in_use.contains_key(last) {

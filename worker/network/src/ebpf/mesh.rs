@@ -4,6 +4,7 @@
 //! build of the object keeps the existing flows and replaces the old programs on each interface. `mesh_maps` defines
 //! the map contents, `pins` handles pinning, and `actor` chooses the interfaces.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -14,7 +15,6 @@ use aya::maps::{HashMap, MapData, MapError, ProgramArray};
 use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle, qdisc_add_clsact};
 use aya::programs::{Program, ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::backends::{SetChange, SetEntry};
 use super::layout::{self, Flow, Slot, SlotKey, Tuple};
@@ -150,14 +150,14 @@ impl MeshPrograms {
     /// Reads the published-port maps.
     pub(crate) fn read_back(&self) -> Result<MeshTables, EbpfError> {
         let read = || map_error("read the published ports");
-        let mut entries = SortedMap::new();
+        let mut entries = BTreeMap::new();
         for entry in &self.published {
             let (port, value) = entry.map_err(read())?;
             if let Some(port) = MeshPort::from_key(port) {
                 entries.insert(port, SetEntry::<PortEntry>::from_value(value));
             }
         }
-        let mut slots = SortedMap::new();
+        let mut slots = BTreeMap::new();
         for entry in &self.slots {
             let (key, value) = entry.map_err(read())?;
             slots.insert(key, value.task.ip());
@@ -168,7 +168,7 @@ impl MeshPrograms {
     /// Sets the bridges behind which tasks publish ports, by interface index.
     pub(crate) fn set_bridges(
         &mut self,
-        desired: &SortedMap<u32, BridgeInfo>,
+        desired: &BTreeMap<u32, BridgeInfo>,
         closed_ports: [u16; 2],
     ) -> Result<(), EbpfError> {
         let values = desired.iter().map(|(link, info)| (*link, info.value(closed_ports))).collect();
@@ -183,7 +183,7 @@ impl MeshPrograms {
 
     /// Sets the maps for the fast path between bridge ports.
     pub(crate) fn set_fast_path(&mut self, desired: &FastPath) -> Result<(), EbpfError> {
-        let mut stations: SortedMap<_, _> =
+        let mut stations: BTreeMap<_, _> =
             desired.stations.iter().map(|(station, link)| (station_key(*station), *link)).collect();
         // Until the hosts are known again, keep the previous run's entries, so that tasks stay isolated.
         let has_hosts = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
@@ -292,7 +292,7 @@ impl MeshFlows {
 
     /// Removes the flows to deleted tasks. A flow's next packet opens a new connection or is refused. Returns the
     /// number removed.
-    pub(crate) fn forget(&mut self, tasks: &SortedSet<IpAddr>) -> Result<usize, EbpfError> {
+    pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<usize, EbpfError> {
         let stale: Vec<MeshFlow> = self.all()?.into_iter().filter(|flow| tasks.contains(&flow.task())).collect();
         stale.iter().try_for_each(|flow| self.remove(&flow.tuple))?;
         Ok(stale.len())
@@ -324,7 +324,7 @@ impl MeshFlows {
 /// Replaces the contents of a map with `desired`.
 fn replace<K: aya::Pod + Ord, V: aya::Pod>(
     map: &mut HashMap<MapData, K, V>,
-    desired: &SortedMap<K, V>,
+    desired: &BTreeMap<K, V>,
 ) -> Result<(), MapError> {
     desired.iter().try_for_each(|(key, value)| map.insert(key, value, 0))?;
     let known: Vec<K> = map.keys().collect::<Result<_, _>>()?;

@@ -2,12 +2,12 @@
 //!
 //! `backends` decides the order in which backend sets are updated.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::backends::{DesiredSets, SetEntry, SetTables};
@@ -152,11 +152,11 @@ impl BridgeInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FastPath {
     /// Maps each port to its bridge and its kind.
-    pub(crate) ports: SortedMap<u32, (u32, PortKind)>,
+    pub(crate) ports: BTreeMap<u32, (u32, PortKind)>,
     /// Maps a bridge and a MAC address to a port. Zero means the bridge itself.
-    pub(crate) stations: SortedMap<Station, u32>,
+    pub(crate) stations: BTreeMap<Station, u32>,
     /// Maps each bridge to its VXLAN tunnel.
-    pub(crate) tunnels: SortedMap<u32, Tunnel>,
+    pub(crate) tunnels: BTreeMap<u32, Tunnel>,
 }
 
 impl FastPath {
@@ -236,7 +236,7 @@ pub(crate) const IS_HOST: u32 = 1 << 31;
 pub(crate) type Station = (u32, MacAddress);
 
 /// Maps each remote station to its host's underlay address.
-pub(crate) type Hosts = SortedMap<Station, Ipv4Addr>;
+pub(crate) type Hosts = BTreeMap<Station, Ipv4Addr>;
 
 /// The tunnel of an overlay network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -252,7 +252,7 @@ pub(crate) struct Tunnel {
 }
 
 /// Maps an interface and a port to an ordered list of source subnets, each with whether it is denied.
-pub(crate) type DenyRules = SortedMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
+pub(crate) type DenyRules = BTreeMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
 
 pub(super) fn deny_rules_key((link, port): (u32, MeshPort)) -> layout::Judged {
     layout::Judged { link, port: port.key().port }

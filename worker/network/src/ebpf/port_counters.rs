@@ -1,10 +1,10 @@
 //! The per-CPU map in which the programs for published ports count traffic. They count only the ports that have an
 //! entry.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use aya::maps::{MapData, MapError, PerCpuHashMap, PerCpuValues};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::layout;
 use super::mesh_maps::MeshPort;
@@ -17,11 +17,11 @@ pub(crate) struct CounterMap(pub(super) PerCpuHashMap<MapData, layout::Port, lay
 
 impl CounterMap {
     /// Sets the ports to count. Those that stay keep their counters.
-    pub(crate) fn set_ports(&mut self, ports: &SortedSet<PortKey>) -> Result<(), EbpfError> {
+    pub(crate) fn set_ports(&mut self, ports: &BTreeSet<PortKey>) -> Result<(), EbpfError> {
         let failed = |source: MapError| EbpfError::Map { what: "update the port counters".to_owned(), source };
         let supported = ports.iter().filter_map(|port| MeshPort::new((IpFamily::V4, *port)));
-        let desired: SortedSet<layout::Port> = supported.map(|port| port.key().port).collect();
-        let present: SortedSet<layout::Port> = self.0.keys().collect::<Result<_, _>>().map_err(failed)?;
+        let desired: BTreeSet<layout::Port> = supported.map(|port| port.key().port).collect();
+        let present: BTreeSet<layout::Port> = self.0.keys().collect::<Result<_, _>>().map_err(failed)?;
         for port in present.difference(&desired) {
             self.0.remove(port).map_err(failed)?;
         }
@@ -35,8 +35,8 @@ impl CounterMap {
     }
 
     /// Returns each port's counters, summed over the CPUs.
-    pub(crate) fn read(&self) -> Result<SortedMap<PortKey, PortCounters>, MapError> {
-        let mut found: SortedMap<PortKey, PortCounters> = SortedMap::new();
+    pub(crate) fn read(&self) -> Result<BTreeMap<PortKey, PortCounters>, MapError> {
+        let mut found: BTreeMap<PortKey, PortCounters> = BTreeMap::new();
         for entry in &self.0 {
             let (port, cpus) = entry?;
             let front = layout::Front { port, address: layout::Address::default() };

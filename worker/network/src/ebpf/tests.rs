@@ -1,6 +1,7 @@
 //! Tests that plans never expose a partial backend set, that map layouts round-trip, and that the shipped objects match
 //! their source.
 
+use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::net::IpAddr;
 use std::path::Path;
@@ -8,7 +9,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Id, NetworkId, PortProtocol};
 use zerocopy::{FromZeros, IntoBytes, transmute};
 
@@ -24,8 +24,8 @@ use crate::firewall::{IpFamily, ResolverPorts};
 /// The maps as the kernel keeps them.
 #[derive(Debug, Default)]
 struct Maps {
-    services: SortedMap<Address, layout::Service>,
-    slots: SortedMap<SlotKey, Slot>,
+    services: BTreeMap<Address, layout::Service>,
+    slots: BTreeMap<SlotKey, Slot>,
 }
 
 impl Maps {
@@ -72,7 +72,7 @@ fn vip_backends() -> impl Strategy<Value = VipBackends> {
     let v6 = (1..3u16).prop_map(|last| IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, last]));
     let network = (1..3u128).prop_map(|number| NetworkNumber::from_id(NetworkId::from_random(number)));
     let tasks = proptest::collection::vec(v4(2), 0..4);
-    proptest::collection::btree_map(prop_oneof![v4(1), v6], (network, tasks), 0..6).prop_map(SortedMap::from_iter)
+    proptest::collection::btree_map(prop_oneof![v4(1), v6], (network, tasks), 0..6).prop_map(BTreeMap::from_iter)
 }
 
 proptest! {
@@ -138,7 +138,7 @@ fn plans_print_one_change_per_line() {
 
 /// The sections of a 64-bit little-endian ELF object by name, without DWARF. The loader does not read DWARF, and it holds the
 /// compiler's vendor and patch version, which differ between distributions.
-fn sections(object: &[u8]) -> SortedMap<&str, &[u8]> {
+fn sections(object: &[u8]) -> BTreeMap<&str, &[u8]> {
     let number = |at: usize, bytes: usize| {
         object[at..at + bytes].iter().rev().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
     };

@@ -4,6 +4,7 @@
 //! translating until the new maps are first filled, so no connection misses both. `vip_maps` defines the map contents
 //! and `pins` handles pinning.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,6 @@ use aya::maps::{HashMap, MapData, MapError};
 use aya::programs::links::{CgroupAttachMode, FdLink};
 use aya::programs::tc::{NlOptions, TcAttachOptions, qdisc_add_clsact, qdisc_detach_program};
 use aya::programs::{CgroupSock, CgroupSockAddr, ProgramError, SchedClassifier, TcAttachType};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::backends::SetChange;
 use super::layout::{self, Address, Choice, Slot, SlotKey, SocketFlow};
@@ -107,12 +107,12 @@ impl VipPrograms {
     /// Reads the virtual IP maps.
     pub(crate) fn vips(&self) -> Result<VipTables, EbpfError> {
         let read = |source| EbpfError::Map { what: "read the virtual IP maps".to_owned(), source };
-        let mut services = SortedMap::new();
+        let mut services = BTreeMap::new();
         for entry in &self.services {
             let (address, value) = entry.map_err(read)?;
             services.insert(address.ip(), ServiceEntry::from_value(value));
         }
-        let mut slots = SortedMap::new();
+        let mut slots = BTreeMap::new();
         for entry in &self.slots {
             let (key, value) = entry.map_err(read)?;
             slots.insert(key, value.task.ip());
@@ -121,7 +121,7 @@ impl VipPrograms {
     }
 
     /// Reads the registered namespaces, by cookie.
-    pub(crate) fn namespaces(&self) -> Result<SortedMap<u64, NetnsEntry>, EbpfError> {
+    pub(crate) fn namespaces(&self) -> Result<BTreeMap<u64, NetnsEntry>, EbpfError> {
         let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
         self.namespaces
             .iter()
@@ -130,7 +130,7 @@ impl VipPrograms {
     }
 
     /// Returns the cookies of the namespaces in which an SCTP socket was opened.
-    pub(crate) fn sctp_namespaces(&self) -> Result<SortedSet<u64>, EbpfError> {
+    pub(crate) fn sctp_namespaces(&self) -> Result<BTreeSet<u64>, EbpfError> {
         let read = |source| EbpfError::Map { what: "read the namespaces".to_owned(), source };
         self.sctp_namespaces.keys().collect::<Result<_, _>>().map_err(read)
     }
@@ -166,7 +166,7 @@ impl VipPrograms {
     }
 
     /// Removes all bridges except these from the map.
-    pub(crate) fn retain_bridges(&mut self, indices: &SortedSet<u32>) -> Result<(), EbpfError> {
+    pub(crate) fn retain_bridges(&mut self, indices: &BTreeSet<u32>) -> Result<(), EbpfError> {
         let changed = |source| EbpfError::Map { what: "remove deleted bridges".to_owned(), source };
         let known: Vec<u32> = self.bridges.keys().collect::<Result<_, _>>().map_err(changed)?;
         let stale = known.iter().filter(|index| !indices.contains(*index));
@@ -181,7 +181,7 @@ impl VipPrograms {
 
 impl FlowTable {
     /// Removes the flows to these tasks, so that they choose a new backend.
-    pub(crate) fn forget(&mut self, tasks: &SortedSet<IpAddr>) -> Result<(), EbpfError> {
+    pub(crate) fn forget(&mut self, tasks: &BTreeSet<IpAddr>) -> Result<(), EbpfError> {
         let read = |source| EbpfError::Map { what: "read the UDP flow map".to_owned(), source };
         let mut stale = Vec::new();
         for entry in &self.choices {

@@ -1,14 +1,14 @@
 //! Collects set element additions and removals for one transaction.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
 
 use super::{Change, Element};
 
 /// Element changes by set. Removals come before additions, so that a key can change its value.
 #[derive(Debug, Default)]
 pub(super) struct ElementBatch {
-    removed: SortedMap<&'static str, Vec<Element>>,
-    added: SortedMap<&'static str, Vec<Element>>,
+    removed: BTreeMap<&'static str, Vec<Element>>,
+    added: BTreeMap<&'static str, Vec<Element>>,
 }
 
 impl ElementBatch {

@@ -3,9 +3,9 @@
 //! The host firewall therefore still sees the standard port. Packets whose source port is the fallback port are probes
 //! and are not rewritten.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::PortProtocol;
 
 use super::{Action, ChainHook, Change, Element, Family, Hook, IpFamily, Key, Match, Rule, SetKind, Transaction};
@@ -38,7 +38,7 @@ pub(crate) fn fallback_port_rules(table: &str, port: Option<u16>, fallbacks: &Fa
     Transaction { family: Family::Inet, table: format!("{table}-detours"), changes }
 }
 
-fn set(name: &'static str, family: IpFamily, hosts: &SortedSet<IpAddr>) -> Vec<Change> {
+fn set(name: &'static str, family: IpFamily, hosts: &BTreeSet<IpAddr>) -> Vec<Change> {
     let all: Vec<Element> = hosts.iter().map(|host| Element::new(Key::Address(*host))).collect();
     let parts = all.chunks(ELEMENTS_PER_MESSAGE).map(|part| Change::Elements { set: name, elements: part.to_vec() });
     std::iter::once(Change::Set { name, kind: SetKind::Addresses(family) }).chain(parts).collect()

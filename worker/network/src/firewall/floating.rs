@@ -3,15 +3,15 @@
 //! During a handover their packets go to the previous holder, which replies to the clients directly. Otherwise they are
 //! reset. For a published port that takes a rule, because a task's own reset would not find its way back.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, NextHop, Rule, Transaction};
 
 /// Each floating address of this host, with the way to its previous holder.
-pub(crate) type NextHops = SortedMap<IpAddr, Option<NextHop>>;
+pub(crate) type NextHops = BTreeMap<IpAddr, Option<NextHop>>;
 
 /// After conntrack, and before DNAT and the host's firewall.
 const PRIORITY: i32 = -150;

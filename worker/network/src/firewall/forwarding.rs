@@ -5,7 +5,7 @@
 //! a drop in this one. It therefore also accepts dockerd's traffic, and bridged frames, which br_netfilter passes to the
 //! same hook.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{Action, ChainHook, Change, Family, Hook, IpFamily, Match, Rule, SetKind, Transaction};
 use crate::limits::DOCKER_LOOKALIKES_MAX;
@@ -22,7 +22,7 @@ const TABLE: &str = "shoal-forward";
 const SAME_BRIDGE: &str = "same_bridge";
 
 /// Creates or replaces the table. `links` names the host's interfaces.
-pub(crate) fn forwarding_rules(family: IpFamily, links: &SortedSet<String>) -> Transaction {
+pub(crate) fn forwarding_rules(family: IpFamily, links: &BTreeSet<String>) -> Transaction {
     let lookalikes = links.iter().filter(|name| name.starts_with("br-") && !is_docker_bridge(name));
     let lookalikes = lookalikes.take(DOCKER_LOOKALIKES_MAX).cloned();
     let accepted = [

@@ -4,9 +4,9 @@
 //! [`HostRules::difference`] updates it incrementally. Published ports without a backend are rejected explicitly, so
 //! that a drop rule in the host firewall cannot make a client wait.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::ast::ElementValue;
@@ -41,20 +41,20 @@ pub(crate) struct HostRules {
     /// The host-local bridges.
     pub(crate) locals: Vec<LocalRange>,
     /// Bridges whose containers must not reach each other, not even by using the host as a router.
-    pub(crate) isolated: SortedSet<String>,
+    pub(crate) isolated: BTreeSet<String>,
     /// The connections that legacy links allow on those bridges.
     pub(crate) exceptions: Vec<LinkException>,
     /// The ports of individual containers, by host address (`None` means all addresses).
-    pub(crate) host_ports: SortedMap<(Option<IpAddr>, FamilyPort), Target>,
+    pub(crate) host_ports: BTreeMap<(Option<IpAddr>, FamilyPort), Target>,
     /// The ports of services. No port is in two groups.
-    pub(crate) services: SortedMap<FamilyPort, PortGroup>,
+    pub(crate) services: BTreeMap<FamilyPort, PortGroup>,
     /// Restricts encrypted networks' packets to the tunnel device, and the tunnel device to those packets.
     pub(crate) tunnel: Option<TunnelGuard>,
     /// The VXLAN UDP port, which is exempt from conntrack. Each inner flow has its own outer source port and would
     /// otherwise take a conntrack entry on both hosts.
     pub(crate) overlay_port: Option<u16>,
     /// The host firewall's verdicts for the ports above.
-    pub(crate) verdicts: SortedMap<FamilyPort, Vec<PortVerdict>>,
+    pub(crate) verdicts: BTreeMap<FamilyPort, Vec<PortVerdict>>,
 }
 
 /// Identifies the packets of encrypted networks and the only device on which they may arrive or leave.
@@ -141,8 +141,8 @@ impl HostRules {
     }
 
     /// Returns the UDP ports that are forwarded here and were not, or not in the same way, in `older`.
-    pub(crate) fn udp_ports_added_to(&self, older: &HostRules) -> SortedSet<u16> {
-        let mut added = SortedSet::new();
+    pub(crate) fn udp_ports_added_to(&self, older: &HostRules) -> BTreeSet<u16> {
+        let mut added = BTreeSet::new();
         for (id, group) in self.services.iter().filter(|((_, (protocol, _)), _)| *protocol == PortProtocol::Udp) {
             let known = older.services.get(id).filter(|known| !known.backends.is_empty());
             if !group.backends.is_empty() && known.is_none_or(|known| known.ports != group.ports) {
@@ -157,8 +157,8 @@ impl HostRules {
     }
 
     /// Returns each chain's expected kernel use count: its rules plus the references to it.
-    pub(crate) fn chains(&self) -> SortedMap<String, u32> {
-        let mut chains = SortedMap::new();
+    pub(crate) fn chains(&self) -> BTreeMap<String, u32> {
+        let mut chains = BTreeMap::new();
         let mut uses = |name: &str, count| *chains.entry(name.to_owned()).or_insert(0) += count;
         for change in self.rebuild("").changes {
             match change {
@@ -238,7 +238,7 @@ impl HostRules {
     /// Drops containers' packets to a VXLAN port on any host, because they could inject any frame into any network.
     fn anti_spoof_rules(&self) -> Vec<Change> {
         let locals = self.locals.iter().map(|range| &range.link);
-        let links: SortedSet<&String> = self.ranges.iter().map(|range| &range.link).chain(locals).collect();
+        let links: BTreeSet<&String> = self.ranges.iter().map(|range| &range.link).chain(locals).collect();
         links.into_iter().map(|link| rule(ANTI_SPOOF_CHAIN, vec![Match::InLink(link.clone())], Action::Drop)).collect()
     }
 
@@ -281,7 +281,7 @@ impl HostRules {
         for known in [Match::Reply, Match::Translated, Match::MarkedAs(EBPF_DNAT_MARK)] {
             changes.push(rule("entering", vec![known], Action::Accept));
         }
-        for link in self.ranges.iter().map(|range| &range.link).collect::<SortedSet<_>>() {
+        for link in self.ranges.iter().map(|range| &range.link).collect::<BTreeSet<_>>() {
             changes.push(rule(
                 "entering",
                 vec![Match::OutLink(link.clone()), Match::InLinkNot(link.clone())],

@@ -8,10 +8,10 @@
 //! destination and interface. A rule with any other match (a rate limit, for example) neither accepts nor denies.
 //! `netlink` reads the rules from the kernel.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{FamilyPort, IpFamily};
@@ -73,7 +73,7 @@ pub(crate) enum FoundVerdict {
 /// The rules of one table by chain, and its input base chains.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FoundTable {
-    pub(crate) chains: SortedMap<String, Vec<FoundRule>>,
+    pub(crate) chains: BTreeMap<String, Vec<FoundRule>>,
     /// The base chains of the input hook, in evaluation order.
     pub(crate) input: Vec<String>,
 }
@@ -103,7 +103,7 @@ const DEPTH_MAX: usize = 16;
 pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortVerdict> {
     let lists: Vec<Vec<Decision>> = tables.iter().flat_map(|table| chain_decisions(table, port_key)).collect();
     let paths = || lists.iter().flatten().map(|decision| &decision.path);
-    let links: SortedSet<&str> =
+    let links: BTreeSet<&str> =
         paths().flat_map(|path| path.link.iter().chain(&path.not_links)).map(String::as_str).collect();
     let mut destinations: Vec<Cidr> = paths().filter_map(|path| path.destination).collect();
     sort_by_prefix_length(&mut destinations);
@@ -115,7 +115,7 @@ pub(crate) fn verdicts(tables: &[FoundTable], port_key: FamilyPort) -> Vec<PortV
 
 /// Sorts by descending prefix length and removes duplicates.
 fn sort_by_prefix_length(subnets: &mut Vec<Cidr>) {
-    subnets.indirect_sort_by_key(|subnet| (std::cmp::Reverse(subnet.prefix), subnet.address));
+    subnets.sort_by_key(|subnet| (std::cmp::Reverse(subnet.prefix), subnet.address));
     subnets.dedup();
 }
 

@@ -5,7 +5,7 @@
 //! then marks such replies (nothing else can set the mark), and ingress chains on the bridges forward marked packets to
 //! loopback.
 
-use shoal_collections::SortedSet;
+use std::collections::BTreeSet;
 
 use super::{Action, ChainHook, Change, Family, Hook, Match, Rule, Transaction};
 
@@ -13,7 +13,7 @@ use super::{Action, ChainHook, Change, Family, Hook, Match, Rule, Transaction};
 pub(super) const LOOPBACK_REPLY_MARK: u32 = 0x5a00_0001;
 
 /// Recreates the table for these bridges, or only deletes it if there are none.
-pub(crate) fn loopback_reply_rules(table: &str, bridges: &SortedSet<String>) -> Transaction {
+pub(crate) fn loopback_reply_rules(table: &str, bridges: &BTreeSet<String>) -> Transaction {
     // Create the table and then delete it, so that the deletion succeeds whether or not it existed.
     let mut changes = vec![Change::Table, Change::TableRemoved];
     changes.extend((!bridges.is_empty()).then_some(Change::Table));

@@ -3,9 +3,9 @@
 //! Only a bridge's own containers and the host can reach its subnet; other bridges, and other hosts with a route to it,
 //! cannot. Published ports still work, because their packets are still addressed to the host when these rules run.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::Cidr;
 
 use super::{Action, Change, IpFamily, Match, Rule};
@@ -50,7 +50,7 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
             changes.extend(on_link.map(|matches| rule("guard", matches, Action::Accept)));
         }
     }
-    let internal_links: SortedSet<&str> =
+    let internal_links: BTreeSet<&str> =
         ranges.iter().filter(|range| range.internal).map(|range| range.link.as_str()).collect();
     changes.extend(
         internal_links.into_iter().map(|link| rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop)),

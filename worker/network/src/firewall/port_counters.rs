@@ -4,7 +4,8 @@
 //! one still forwards. Each set has a per-CPU counter for each port, which a lookup increments. Only the host that a
 //! client connected to applies DNAT, so only that host counts.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::PortProtocol;
 
 use super::{Action, ChainHook, Change, Element, Family, Hook, Key, Match, PortKey, Rule, SetKind, Transaction};
@@ -22,13 +23,13 @@ pub(crate) fn counter_table(table: &str) -> String {
 }
 
 /// Returns the number of rules in each of the table's chains.
-pub(crate) fn counter_chains() -> SortedMap<&'static str, usize> {
+pub(crate) fn counter_chains() -> BTreeMap<&'static str, usize> {
     chains().into_iter().map(|(name, _, rules)| (name, rules.len())).collect()
 }
 
 /// Creates or repairs the table so that it counts `ports`, or deletes it if there are none. `present` has the current
 /// ports of each of [`COUNTER_SETS`]. Those that stay keep their counters.
-pub(crate) fn counter_rules(table: &str, present: &[SortedSet<PortKey>], ports: &SortedSet<PortKey>) -> Transaction {
+pub(crate) fn counter_rules(table: &str, present: &[BTreeSet<PortKey>], ports: &BTreeSet<PortKey>) -> Transaction {
     let transaction = |changes| Transaction { family: Family::Inet, table: counter_table(table), changes };
     if ports.is_empty() {
         return transaction(vec![Change::Table, Change::TableRemoved]);

@@ -4,9 +4,9 @@
 //! another gives the target port. The group's chain jumps to a chain that holds the backends, so changing them touches
 //! no map element, however many ports there are.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::PortProtocol;
 
 use super::{Action, Change, Element, ElementBatch, ElementValue, IpFamily, Key, Match, Rule};
@@ -29,7 +29,7 @@ pub(crate) const REFUSED_PORTS: [&str; 2] = ["refused", "refused6"];
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PortGroup {
     /// Maps each published port to the tasks' port.
-    pub(crate) ports: SortedMap<u16, u16>,
+    pub(crate) ports: BTreeMap<u16, u16>,
     /// In round-robin order. If empty, connections are refused.
     pub(crate) backends: Vec<IpAddr>,
 }
@@ -37,13 +37,13 @@ pub(crate) struct PortGroup {
 /// Returns three lists of changes that turn `older` into `newer`: create the new chains, switch to them, and delete the
 /// unused chains. The changes of elements, which belong to the second step, are added to `batch`.
 pub(super) fn group_changes(
-    older: &SortedMap<FamilyPort, PortGroup>,
-    newer: &SortedMap<FamilyPort, PortGroup>,
+    older: &BTreeMap<FamilyPort, PortGroup>,
+    newer: &BTreeMap<FamilyPort, PortGroup>,
     batch: &mut ElementBatch,
 ) -> [Vec<Change>; 3] {
     let (mut prepared, mut switched, mut removed) = (Vec::new(), Vec::new(), Vec::new());
     let absent = PortGroup::default();
-    for id in older.keys().chain(newer.keys()).copied().collect::<SortedSet<_>>() {
+    for id in older.keys().chain(newer.keys()).copied().collect::<BTreeSet<_>>() {
         let [old, new] = [older, newer].map(|groups| groups.get(&id).unwrap_or(&absent));
         if old.ports != new.ports || old.backends.is_empty() != new.backends.is_empty() {
             old.elements_not_in(new, id).into_iter().for_each(|(set, element)| batch.removed(set, element));

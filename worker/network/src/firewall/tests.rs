@@ -1,10 +1,10 @@
 //! Tests that diffs produce the desired table, using a model that rejects what the kernel would reject.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::net::IpAddr;
 
 use proptest::prelude::*;
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::{
@@ -17,8 +17,8 @@ const RESOLVER: ResolverPorts = ResolverPorts { udp: 1, tcp: 2 };
 /// A model of a kernel table.
 #[derive(Debug, Default, PartialEq)]
 struct Table {
-    chains: SortedMap<String, Vec<Rule>>,
-    sets: SortedMap<String, SortedMap<String, ElementValue>>,
+    chains: BTreeMap<String, Vec<Rule>>,
+    sets: BTreeMap<String, BTreeMap<String, ElementValue>>,
 }
 
 impl Table {
@@ -35,13 +35,13 @@ impl Table {
             Change::Chain { name, .. } => assert!(self.chains.insert(name.clone(), Vec::new()).is_none(), "{name}"),
             Change::ChainEmptied { name } => self.chains.get_mut(name).unwrap().clear(),
             Change::ChainRemoved { name } => {
-                let used = self.sets.values().flat_map(SortedMap::values);
+                let used = self.sets.values().flat_map(BTreeMap::values);
                 assert!(!used.into_iter().any(|value| *value == ElementValue::Chain(name.clone())), "{name} is in use");
                 let jump = Action::Jump(name.clone());
                 assert!(self.chains.values().flatten().all(|rule| rule.action != jump), "{name} is in use");
                 self.chains.remove(name).unwrap();
             }
-            Change::Set { name, .. } => assert!(self.sets.insert((*name).to_owned(), SortedMap::new()).is_none()),
+            Change::Set { name, .. } => assert!(self.sets.insert((*name).to_owned(), BTreeMap::new()).is_none()),
             Change::Elements { set, elements } => {
                 for element in elements {
                     if let ElementValue::Chain(chain) = &element.value {
@@ -92,19 +92,19 @@ fn address(family: IpFamily, third: u8, last: u8) -> IpAddr {
 
 /// Generates entries for both IP families.
 fn for_both_families<K: Ord + Debug, V: Debug>(
-    generate: impl Fn(IpFamily) -> BoxedStrategy<SortedMap<K, V>>,
-) -> impl Strategy<Value = SortedMap<K, V>> {
+    generate: impl Fn(IpFamily) -> BoxedStrategy<BTreeMap<K, V>>,
+) -> impl Strategy<Value = BTreeMap<K, V>> {
     (generate(IpFamily::V4), generate(IpFamily::V6))
         .prop_map(|(of_ipv4, of_ipv6)| of_ipv4.into_iter().chain(of_ipv6).collect())
 }
 
 /// Distributes ports over three services, so that a port can move from one to another.
-fn port_groups(family: IpFamily) -> impl Strategy<Value = SortedMap<FamilyPort, PortGroup>> {
+fn port_groups(family: IpFamily) -> impl Strategy<Value = BTreeMap<FamilyPort, PortGroup>> {
     let ports =
-        proptest::collection::btree_map(family_port(family), (1..4u16, 80..82u16), 0..8).prop_map(SortedMap::from_iter);
+        proptest::collection::btree_map(family_port(family), (1..4u16, 80..82u16), 0..8).prop_map(BTreeMap::from_iter);
     let backends = proptest::collection::vec(target(family).prop_map(|(address, _)| address), 0..3);
     (ports, proptest::collection::vec(backends, 4)).prop_map(|(ports, backends)| {
-        let mut groups: SortedMap<FamilyPort, PortGroup> = SortedMap::new();
+        let mut groups: BTreeMap<FamilyPort, PortGroup> = BTreeMap::new();
         for ((family, (protocol, port)), (service, target)) in ports {
             let group = groups.entry((family, (protocol, service))).or_default();
             group.ports.insert(port, target);
@@ -130,7 +130,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
     let host_ports = for_both_families(|family| {
         let host_address = prop_oneof![Just(None), Just(Some(address(family, 9, 1)))];
         proptest::collection::btree_map((host_address, family_port(family)), target(family), 0..5)
-            .prop_map(SortedMap::from_iter)
+            .prop_map(BTreeMap::from_iter)
             .boxed()
     });
     let services = for_both_families(|family| port_groups(family).boxed());
@@ -165,7 +165,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
 }
 
 /// Returns `count` host firewall verdicts for each service port.
-fn port_verdicts(services: &SortedMap<FamilyPort, PortGroup>, count: usize) -> SortedMap<FamilyPort, Vec<PortVerdict>> {
+fn port_verdicts(services: &BTreeMap<FamilyPort, PortGroup>, count: usize) -> BTreeMap<FamilyPort, Vec<PortVerdict>> {
     let source = |number: usize| Cidr { address: IpAddr::from([10, number as u8, 0, 0]), prefix: 16 };
     let verdict =
         |number: usize| PortVerdict { link: None, destination: None, source: source(number), denied: number == 0 };
@@ -181,7 +181,7 @@ fn vips() -> impl Strategy<Value = Vips> {
             prop_oneof![proptest::collection::vec(one(2), 0..4), proptest::collection::vec(one(2), 15..20)],
             0..6,
         )
-        .prop_map(SortedMap::from_iter)
+        .prop_map(BTreeMap::from_iter)
         .boxed()
     })
 }

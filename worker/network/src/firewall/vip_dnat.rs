@@ -7,9 +7,9 @@
 //! elements. One map leads from a virtual IP to the chain for its number of backends. That chain draws a slot below the
 //! number, and looks up the virtual IP and the slot in a second map.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::ast::ElementValue;
@@ -19,7 +19,7 @@ use super::{
 use crate::limits::VIP_CHAINS_KEPT;
 
 /// Maps each virtual IP to its sorted backends. Connections are refused if the list is empty.
-pub(crate) type Vips = SortedMap<IpAddr, Vec<IpAddr>>;
+pub(crate) type Vips = BTreeMap<IpAddr, Vec<IpAddr>>;
 
 /// The ephemeral ports of the resolver on 127.0.0.11 in the namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,9 +130,9 @@ fn elements_only_in(
 }
 
 /// Returns the numbers of backends that need a chain.
-fn backend_counts(vips: &Vips) -> SortedSet<(IpFamily, u32)> {
+fn backend_counts(vips: &Vips) -> BTreeSet<(IpFamily, u32)> {
     let served = vips.iter().filter(|(_, tasks)| !tasks.is_empty());
-    let mut counts: SortedSet<(IpFamily, u32)> =
+    let mut counts: BTreeSet<(IpFamily, u32)> =
         served.map(|(vip, tasks)| (IpFamily::of(*vip), tasks.len() as u32)).collect();
     for family in IpFamily::BOTH {
         if counts.iter().any(|(used, _)| *used == family) {

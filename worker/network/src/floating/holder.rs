@@ -1,11 +1,11 @@
 //! Adds, restores, announces and removes floating addresses, and passes connections on during a handover.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::FloatingRole;
 
 use super::announcer::{Announcer, Heard};
@@ -18,8 +18,8 @@ use crate::{NetworkError, Tag, tag_of_link};
 
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
-    pub(super) roles: SortedMap<IpAddr, FloatingRole>,
-    pub(super) announced: SortedSet<IpAddr>,
+    pub(super) roles: BTreeMap<IpAddr, FloatingRole>,
+    pub(super) announced: BTreeSet<IpAddr>,
 }
 
 impl Wanted {
@@ -40,7 +40,7 @@ pub(super) struct Holder {
     /// Since the last change, or the last claim of another host.
     ticks: u64,
     /// Each address's interface. Only Ethernet has announcements.
-    held: SortedMap<IpAddr, (FoundLink, Option<Announcer>)>,
+    held: BTreeMap<IpAddr, (FoundLink, Option<Announcer>)>,
     /// The next hops in the nftables tables. `None` if unknown, because an earlier daemon may have left tables.
     next_hops: Option<NextHops>,
 }
@@ -48,7 +48,7 @@ pub(super) struct Holder {
 impl Holder {
     pub(super) fn new(exec_root: PathBuf) -> Self {
         let tag = Tag::of_path(&exec_root);
-        Self { exec_root, tag, wanted: Wanted::default(), ticks: 0, held: SortedMap::new(), next_hops: None }
+        Self { exec_root, tag, wanted: Wanted::default(), ticks: 0, held: BTreeMap::new(), next_hops: None }
     }
 
     pub(super) fn want(&mut self, wanted: Wanted) {

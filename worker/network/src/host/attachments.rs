@@ -3,9 +3,9 @@
 //! The agent sends the whole set of requests to the leader whenever the leader has a different one. A request exists from
 //! before the container gets its address until after it has released it. The ID of a withdrawn request is never used again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     AssignmentSet, AttachmentAllocation, AttachmentId, AttachmentSpec, Cidr, Id, NetworkId, StandaloneAttachment,
 };
@@ -17,7 +17,7 @@ use crate::limits::ALLOCATION_TIMEOUT;
 use crate::{NetworkError, NetworkPlanInput};
 
 /// All attachments that this node's standalone containers request.
-pub type RequestedAttachments = Arc<SortedMap<AttachmentId, AttachmentSpec>>;
+pub type RequestedAttachments = Arc<BTreeMap<AttachmentId, AttachmentSpec>>;
 
 #[derive(Debug)]
 pub(super) struct Attachments {
@@ -31,7 +31,7 @@ pub(super) struct Attachments {
 
 #[derive(Debug, Default)]
 struct State {
-    requests: SortedMap<AttachmentId, AttachmentSpec>,
+    requests: BTreeMap<AttachmentId, AttachmentSpec>,
     is_restored: bool,
 }
 
@@ -56,7 +56,7 @@ impl Attachments {
     /// `may_run` is true keep theirs under the same ID, and therefore keep their addresses.
     pub(super) fn join(
         &self,
-        stored: &SortedMap<AttachmentId, StandaloneAttachment>,
+        stored: &BTreeMap<AttachmentId, StandaloneAttachment>,
         may_run: impl Fn(&str) -> bool,
     ) -> watch::Receiver<Option<RequestedAttachments>> {
         let kept: Vec<_> = stored.iter().filter(|(_, stored)| may_run(&stored.spec.container)).collect();
@@ -80,7 +80,7 @@ impl Attachments {
     }
 
     /// Drops the requests of all containers except `active`, and starts publishing.
-    pub(super) fn finish_restore(&self, active: &SortedSet<String>) {
+    pub(super) fn finish_restore(&self, active: &BTreeSet<String>) {
         self.update(|state| {
             state.requests.retain(|_, request| active.contains(&request.container));
             state.is_restored = true;

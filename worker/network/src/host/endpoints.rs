@@ -5,10 +5,10 @@
 //! the calls for one container.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, EndpointOptions};
 
 use super::container::{ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig};
@@ -240,7 +240,7 @@ impl HostNetworks {
             return Ok(());
         }
         let ids = containers.iter().map(|(id, ..)| id.clone()).collect();
-        let kept: SortedMap<String, Endpoint> = self.local().await?.networks.adopt(ids).await?.into_iter().collect();
+        let kept: BTreeMap<String, Endpoint> = self.local().await?.networks.adopt(ids).await?.into_iter().collect();
         let mut scopes = Vec::new();
         for (id, name, configs) in containers {
             let Some(endpoint) = kept.get(id) else { continue };
@@ -261,7 +261,7 @@ impl HostNetworks {
     }
 
     /// Ends the restore. Only the containers in `active`, which are running or will be restarted, keep overlay addresses.
-    pub fn finish_restore(&self, active: &SortedSet<String>) {
+    pub fn finish_restore(&self, active: &BTreeSet<String>) {
         self.inner.attachments.finish_restore(active);
     }
 

@@ -25,13 +25,13 @@ pub use ports::PortRequest;
 pub use spec::{LocalNetworkRecord, LocalNetworkSpec};
 pub use swarm::SwarmNetworks;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_proto::model::{AssignmentSet, Cidr, Id, NetworkId, PortProtocol, Timestamp};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::{OnceCell, watch};
@@ -56,7 +56,7 @@ pub struct HostNetworks {
 pub struct LocalNetworkView {
     pub record: LocalNetworkRecord,
     /// By container ID.
-    pub members: SortedMap<String, LocalMember>,
+    pub members: BTreeMap<String, LocalMember>,
 }
 
 /// A standalone container on a network.
@@ -79,7 +79,7 @@ pub struct NetworkEvent {
     pub action: &'static str,
     /// The network's ID, or `bridge`.
     pub id: String,
-    pub attributes: SortedMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }
 
 struct Inner {
@@ -112,13 +112,13 @@ struct LocalScope {
 #[derive(Debug, Default)]
 struct State {
     networks: Records,
-    members: SortedMap<AttachmentNetwork, SortedMap<String, LocalMember>>,
+    members: BTreeMap<AttachmentNetwork, BTreeMap<String, LocalMember>>,
     /// Containers that are on the default bridge only because they need a gateway.
-    gateway_users: SortedSet<String>,
+    gateway_users: BTreeSet<String>,
     /// The fixed addresses of the containers that run or will be restarted.
-    fixed_addresses: SortedMap<String, Vec<(AttachmentNetwork, IpAddr)>>,
+    fixed_addresses: BTreeMap<String, Vec<(AttachmentNetwork, IpAddr)>>,
     /// The ports of the routing mesh, with the name of the service that publishes each.
-    service_ports: SortedMap<(PortProtocol, u16), String>,
+    service_ports: BTreeMap<(PortProtocol, u16), String>,
 }
 
 impl HostNetworks {
@@ -177,7 +177,7 @@ impl HostNetworks {
     pub fn list(&self) -> Vec<LocalNetworkView> {
         let state = self.state();
         let mut all: Vec<LocalNetworkView> = state.networks.values().map(|record| state.view(record)).collect();
-        all.indirect_sort_by(|one, other| one.record.spec.name.cmp(&other.record.spec.name));
+        all.sort_by(|one, other| one.record.spec.name.cmp(&other.record.spec.name));
         all
     }
 
@@ -206,7 +206,7 @@ impl HostNetworks {
 
     /// The containers on the default bridge, by ID.
     #[must_use]
-    pub fn bridge_members(&self) -> SortedMap<String, LocalMember> {
+    pub fn bridge_members(&self) -> BTreeMap<String, LocalMember> {
         self.state().members.get(&AttachmentNetwork::Bridge).cloned().unwrap_or_default()
     }
 
@@ -324,7 +324,7 @@ impl HostNetworks {
                 (id.to_string(), self.state().networks.get(&id).map_or("bridge", |record| record.spec.driver.name()))
             }
         };
-        let mut attributes = SortedMap::from([("type".to_owned(), driver.to_owned())]);
+        let mut attributes = BTreeMap::from([("type".to_owned(), driver.to_owned())]);
         attributes.extend(self.name_of(network).map(|name| ("name".to_owned(), name)));
         attributes.extend(container.map(|container| ("container".to_owned(), container.to_owned())));
         (self.inner.on_event)(NetworkEvent { action, id, attributes });

@@ -2,10 +2,10 @@
 //!
 //! A config-only network has no containers. It is a template from which other networks take their settings.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::{AddressFamilies, Cidr, IpamConfig, Labels, LocalDriver, NetworkId, Timestamp};
 
 use super::driver_options::DriverOptions;
@@ -35,7 +35,7 @@ pub struct LocalNetworkSpec {
     /// The IP versions to enable, in addition to those of the subnets above.
     pub families: AddressFamilies,
     /// Docker's auxiliary addresses, by host name. They are never allocated automatically.
-    pub reserved: SortedMap<String, IpAddr>,
+    pub reserved: BTreeMap<String, IpAddr>,
     /// No traffic is routed into or out of the network.
     pub internal: bool,
     /// Only reported back: every local network is attachable.
@@ -113,7 +113,7 @@ impl LocalNetworkSpec {
     pub fn specified_subnets(&self) -> Vec<IpamConfig> {
         let first = self.subnet.map(|subnet| IpamConfig { subnet, range: self.range, gateway: self.gateway });
         let mut specified: Vec<IpamConfig> = first.into_iter().chain(self.extra_subnets.iter().cloned()).collect();
-        specified.indirect_sort_by_key(|config| config.subnet.address.is_ipv6());
+        specified.sort_by_key(|config| config.subnet.address.is_ipv6());
         specified
     }
 

@@ -1,18 +1,18 @@
 //! Reads and writes `<data-root>/network/local-networks.json`, which lists the local networks that users created.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedMap;
 use shoal_fs::state_file::{self, Durability, unreadable};
 use shoal_proto::model::NetworkId;
 
 use super::error::HostNetworkError;
 use super::spec::LocalNetworkRecord;
 
-pub(super) type Records = SortedMap<NetworkId, LocalNetworkRecord>;
+pub(super) type Records = BTreeMap<NetworkId, LocalNetworkRecord>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

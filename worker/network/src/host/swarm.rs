@@ -1,9 +1,9 @@
 //! The agent's interface to the swarm scope: overlay networks, services, and the endpoints of tasks with their DNS.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     AttachmentId, Cidr, HostAttachment, NetworkAssignment, NetworkId, NetworkService, NetworkTask, NodeId, PublishMode,
     ServiceEndpoints, ServiceId, ServiceSet, StandaloneAttachment, Task,
@@ -31,7 +31,7 @@ pub struct SwarmNetworks {
     networks: Networks,
     resolver: Resolver,
     node: NodeId,
-    names: Arc<Mutex<SortedMap<NetworkId, NamedNetwork>>>,
+    names: Arc<Mutex<BTreeMap<NetworkId, NamedNetwork>>>,
 }
 
 impl HostNetworks {
@@ -51,7 +51,7 @@ impl HostNetworks {
     /// leader. `stored` are the attachments from before a restart, which are kept for containers that `may_run`.
     pub fn request_attachments(
         &self,
-        stored: &SortedMap<AttachmentId, StandaloneAttachment>,
+        stored: &BTreeMap<AttachmentId, StandaloneAttachment>,
         may_run: impl Fn(&str) -> bool,
     ) -> watch::Receiver<Option<RequestedAttachments>> {
         self.inner.attachments.join(stored, may_run)
@@ -219,7 +219,7 @@ impl SwarmNetworks {
     pub async fn adopt(
         &self,
         containers: Vec<String>,
-        tasks: &SortedMap<String, &Task>,
+        tasks: &BTreeMap<String, &Task>,
     ) -> Result<Vec<(String, Endpoint)>, NetworkError> {
         let kept = self.networks.adopt(containers).await?;
         for (container, endpoint) in &kept {
@@ -253,7 +253,7 @@ impl SwarmNetworks {
         Ok(())
     }
 
-    fn names(&self) -> MutexGuard<'_, SortedMap<NetworkId, NamedNetwork>> {
+    fn names(&self) -> MutexGuard<'_, BTreeMap<NetworkId, NamedNetwork>> {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

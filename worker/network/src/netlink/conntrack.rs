@@ -4,6 +4,7 @@
 //! reply that never comes. Once the entry is deleted, the next packet is refused or goes to another backend. `actor`
 //! decides which addresses are gone.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
@@ -14,13 +15,12 @@ use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily, NetfilterSubsystem,
 };
 use nix::libc::{ENOENT, IPPROTO_UDP};
-use shoal_collections::SortedSet;
 
 use super::attribute::{bytes, nest};
 use super::channel::{Channel, Request};
 
 /// Deletes all entries that were DNATed to one of these addresses. Returns how many there were.
-pub(super) fn flush_conntrack(channel: &mut Channel, gone: &SortedSet<IpAddr>) -> io::Result<usize> {
+pub(super) fn flush_conntrack(channel: &mut Channel, gone: &BTreeSet<IpAddr>) -> io::Result<usize> {
     let mut count = 0;
     // Each dump walks the kernel's entire table for all namespaces, so skip unused families. NAT never changes the
     // family.
@@ -42,8 +42,8 @@ pub(super) fn flush_conntrack(channel: &mut Channel, gone: &SortedSet<IpAddr>) -
 /// of a flow passes the NAT rules, so a sender that started early would never reach the container.
 pub(super) fn flush_untranslated(
     channel: &mut Channel,
-    addresses: &SortedSet<IpAddr>,
-    ports: &SortedSet<u16>,
+    addresses: &BTreeSet<IpAddr>,
+    ports: &BTreeSet<u16>,
 ) -> io::Result<usize> {
     let is_own = |address: &IPTuple| matches!(address, IPTuple::DestinationAddress(to) if to.is_loopback() || addresses.contains(to));
     let is_published = |part: &ProtoTuple| matches!(part, ProtoTuple::DestinationPort(port) if ports.contains(port));
@@ -108,7 +108,7 @@ fn flush_family(
 }
 
 /// Returns an entry's original tuple if it was DNATed to one of these addresses.
-fn original_tuple(attributes: Vec<ConntrackAttribute>, gone: &SortedSet<IpAddr>) -> Option<Vec<Tuple>> {
+fn original_tuple(attributes: Vec<ConntrackAttribute>, gone: &BTreeSet<IpAddr>) -> Option<Vec<Tuple>> {
     let mut original = None;
     let (mut translated, mut is_gone) = (false, false);
     for attribute in attributes {

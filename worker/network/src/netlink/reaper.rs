@@ -9,6 +9,7 @@
 //! Invariant: a retired interface is deleted even if the daemon exits first, because the group is deleted at the next
 //! start.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -18,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::time::ClockId;
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::conntrack::{flush_conntrack, flush_untranslated};
 use super::sock_diag::{close_sockets, reconnect_waiting};
@@ -41,15 +41,15 @@ type SharedWork = Arc<Mutex<PendingWork>>;
 /// The work for the next sweep.
 #[derive(Debug, Default)]
 struct PendingWork {
-    addresses: SortedSet<IpAddr>,
+    addresses: BTreeSet<IpAddr>,
     /// Virtual IPs that just gained their first backends.
-    newly_backed: SortedSet<IpAddr>,
+    newly_backed: BTreeSet<IpAddr>,
     /// UDP ports of the host that were just published.
-    udp_ports: SortedSet<u16>,
+    udp_ports: BTreeSet<u16>,
     /// The namespaces to sweep in addition to the host's.
-    namespaces: SortedSet<PathBuf>,
+    namespaces: BTreeSet<PathBuf>,
     /// The namespaces of attached standalone containers, which always use nftables NAT.
-    attached_namespaces: SortedSet<PathBuf>,
+    attached_namespaces: BTreeSet<PathBuf>,
 }
 
 impl PendingWork {
@@ -64,7 +64,7 @@ struct FlowMaps {
     /// UDP flows to virtual IPs.
     vips: Option<FlowTable>,
     /// Connections to published ports.
-    mesh: SortedMap<NetworkScope, MeshFlows>,
+    mesh: BTreeMap<NetworkScope, MeshFlows>,
 }
 
 fn lock(maps: &Mutex<FlowMaps>) -> MutexGuard<'_, FlowMaps> {
@@ -116,7 +116,7 @@ impl Reaper {
     }
 
     /// Schedules a flush of the UDP flows to these ports of the host that were not translated. Does not wait.
-    pub(crate) fn flush_untranslated(&self, ports: SortedSet<u16>) -> io::Result<()> {
+    pub(crate) fn flush_untranslated(&self, ports: BTreeSet<u16>) -> io::Result<()> {
         if ports.is_empty() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 //! Programs such as syslog and statsd clients connect once and never again. This module duplicates the socket from its
 //! process with `pidfd_getfd` and connects it again, so the kernel picks a backend as it did the first time.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,15 +12,14 @@ use std::path::{Path, PathBuf};
 
 use rustix::net::{connect, getpeername};
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
-use shoal_collections::SortedSet;
 
 /// Reconnects the sockets with these inodes in a namespace. Returns the inodes of those that no longer point to a
 /// removed address.
 pub(super) fn reconnect(
     namespace: &Path,
-    inodes: &SortedSet<u32>,
-    gone: &SortedSet<IpAddr>,
-) -> io::Result<SortedSet<u32>> {
+    inodes: &BTreeSet<u32>,
+    gone: &BTreeSet<IpAddr>,
+) -> io::Result<BTreeSet<u32>> {
     let wanted = fs::metadata(namespace)?;
     let is_within = |process: &PathBuf| {
         // Processes may exit during the scan.
@@ -27,7 +27,7 @@ pub(super) fn reconnect(
     };
     let processes = fs::read_dir("/proc")?.flatten().map(|entry| entry.path());
     let (within, others): (Vec<PathBuf>, Vec<PathBuf>) = processes.partition(is_within);
-    let (mut remaining, mut reconnected) = (inodes.clone(), SortedSet::new());
+    let (mut remaining, mut reconnected) = (inodes.clone(), BTreeSet::new());
     // A process may hold sockets from a namespace that it has since left.
     for process in within.into_iter().chain(others) {
         if remaining.is_empty() {
@@ -55,7 +55,7 @@ fn socket_at(path: &Path) -> Option<u32> {
     fs::read_link(path).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
 }
 
-fn connect_again(pid: Pid, number: i32, gone: &SortedSet<IpAddr>) -> io::Result<bool> {
+fn connect_again(pid: Pid, number: i32, gone: &BTreeSet<IpAddr>) -> io::Result<bool> {
     let process = pidfd_open(pid, PidfdFlags::empty())?;
     let socket = pidfd_getfd(process, number, PidfdGetfdFlags::empty())?;
     let Some(target) = getpeername(&socket)?.and_then(|peer| SocketAddr::try_from(peer).ok()) else { return Ok(false) };

@@ -5,6 +5,7 @@
 //! sends would send into the void, and one that waits would hang. UDP sockets are reconnected (see `reconnect`). Other
 //! sockets are destroyed, so the client gets ECONNABORTED and connects again. `actor` decides which addresses are gone.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -12,14 +13,13 @@ use std::path::Path;
 use netlink_packet_core::{DecodeError, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use nix::libc::{self, ENOENT};
-use shoal_collections::SortedSet;
 
 use super::channel::{Channel, Request};
 use super::reconnect::reconnect;
 
 /// Reconnects or destroys the sockets in a namespace that are connected to these addresses. Returns the number
 /// destroyed.
-pub(super) fn close_sockets(namespace: &Path, gone: &SortedSet<IpAddr>) -> io::Result<usize> {
+pub(super) fn close_sockets(namespace: &Path, gone: &BTreeSet<IpAddr>) -> io::Result<usize> {
     let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
     let mut closed = 0;
     for protocol in [libc::IPPROTO_TCP, libc::IPPROTO_UDP] {
@@ -28,7 +28,7 @@ pub(super) fn close_sockets(namespace: &Path, gone: &SortedSet<IpAddr>) -> io::R
             let found = channel.dump(SocketMessage::list_request(family, protocol, CONNECTED))?;
             let stale: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(gone)).collect();
             let is_udp = i32::from(protocol) == libc::IPPROTO_UDP;
-            let reconnected = if is_udp { reconnect_sockets(namespace, &stale, gone)? } else { SortedSet::new() };
+            let reconnected = if is_udp { reconnect_sockets(namespace, &stale, gone)? } else { BTreeSet::new() };
             let requests: Vec<Request<SocketMessage>> = stale
                 .into_iter()
                 .filter(|socket| !socket.inode().is_some_and(|inode| reconnected.contains(&inode)))
@@ -45,12 +45,12 @@ pub(super) fn close_sockets(namespace: &Path, gone: &SortedSet<IpAddr>) -> io::R
 
 /// Reconnects the UDP sockets that are connected to these virtual IPs untranslated, because there were no backends at
 /// the time.
-pub(super) fn reconnect_waiting(namespace: &Path, vips: &SortedSet<IpAddr>) -> io::Result<()> {
+pub(super) fn reconnect_waiting(namespace: &Path, vips: &BTreeSet<IpAddr>) -> io::Result<()> {
     let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
     for family in [libc::AF_INET, libc::AF_INET6] {
         let found = channel.dump(SocketMessage::list_request(family as u8, libc::IPPROTO_UDP as u8, CONNECTED))?;
         let waiting: Vec<&SocketMessage> = found.iter().filter(|socket| socket.is_connected_to(vips)).collect();
-        reconnect_sockets(namespace, &waiting, &SortedSet::new())?;
+        reconnect_sockets(namespace, &waiting, &BTreeSet::new())?;
     }
     Ok(())
 }
@@ -58,9 +58,9 @@ pub(super) fn reconnect_waiting(namespace: &Path, vips: &SortedSet<IpAddr>) -> i
 fn reconnect_sockets(
     namespace: &Path,
     sockets: &[&SocketMessage],
-    gone: &SortedSet<IpAddr>,
-) -> io::Result<SortedSet<u32>> {
-    let inodes: SortedSet<u32> = sockets.iter().filter_map(|socket| socket.inode()).collect();
+    gone: &BTreeSet<IpAddr>,
+) -> io::Result<BTreeSet<u32>> {
+    let inodes: BTreeSet<u32> = sockets.iter().filter_map(|socket| socket.inode()).collect();
     if inodes.is_empty() { Ok(inodes) } else { reconnect(namespace, &inodes, gone) }
 }
 
@@ -69,7 +69,7 @@ fn reconnect_sockets(
 pub(crate) struct Listeners(Channel);
 
 /// The listening ports for IPv4 and for IPv6.
-pub(crate) type ListeningPorts = [SortedSet<u16>; 2];
+pub(crate) type ListeningPorts = [BTreeSet<u16>; 2];
 
 impl Listeners {
     /// Opens a `sock_diag` socket in the namespace mounted at `namespace`.
@@ -144,7 +144,7 @@ impl SocketMessage {
         self.address(PEER)
     }
 
-    fn is_connected_to(&self, addresses: &SortedSet<IpAddr>) -> bool {
+    fn is_connected_to(&self, addresses: &BTreeSet<IpAddr>) -> bool {
         self.peer().is_some_and(|peer| addresses.contains(&peer))
     }
 

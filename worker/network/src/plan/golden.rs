@@ -1,10 +1,10 @@
 //! Compares printed plans with the files in `golden/`. `SHOAL_GOLDEN=write` regenerates them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, EndpointOptions, Id, NetworkId, PortProtocol};
 
 use super::network::{OverlayRecord, Underlay};
@@ -40,7 +40,7 @@ fn address(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-fn names(names: &[&str]) -> SortedSet<String> {
+fn names(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
@@ -107,15 +107,15 @@ fn layout() -> EndpointLayout {
 #[test]
 fn networks() {
     let own = (cidr("172.17.0.1/16"), Some(cidr("fd01::ac11:1/64")));
-    assert_golden("bridge", &bridge_plan("sb00002a", own, 1500, &SortedSet::new()).to_string());
+    assert_golden("bridge", &bridge_plan("sb00002a", own, 1500, &BTreeSet::new()).to_string());
     let present = names(&["sb00002a"]);
     assert_golden("bridge-present", &bridge_plan("sb00002a", (own.0, None), 1500, &present).to_string());
     let network = ingress();
-    assert_golden("ingress", &network_plan(&network, &underlay(), &SortedSet::new()).to_string());
+    assert_golden("ingress", &network_plan(&network, &underlay(), &BTreeSet::new()).to_string());
     let present = names(&[&network.bridge, "sx00002a-1000"]);
     assert_golden("ingress-present", &network_plan(&network, &underlay(), &present).to_string());
     let without_tunnel = OverlayRecord { tunnel: None, ..network.clone() };
-    assert_golden("ingress-no-tunnel", &network_plan(&without_tunnel, &underlay(), &SortedSet::new()).to_string());
+    assert_golden("ingress-no-tunnel", &network_plan(&without_tunnel, &underlay(), &BTreeSet::new()).to_string());
     assert_golden("ingress-removal", &network_removal(&network).to_string());
 }
 
@@ -133,7 +133,7 @@ fn tunnels() {
     let network = OverlayRecord { spec: user, mtu: 1370, ..ingress() };
     let tunnel_underlay =
         Underlay { local: Some(IpAddr::V6(tunnel.address)), port: 4788, device: Some(tunnel.device.clone()) };
-    assert_golden("encrypted", &network_plan(&network, &tunnel_underlay, &SortedSet::new()).to_string());
+    assert_golden("encrypted", &network_plan(&network, &tunnel_underlay, &BTreeSet::new()).to_string());
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn local_networks() {
         scope: NetworkScope::Local,
     };
     let printed =
-        |record: &LocalRecord| local_plan(record, &SortedSet::new()).to_string() + &local_removal(record).to_string();
+        |record: &LocalRecord| local_plan(record, &BTreeSet::new()).to_string() + &local_removal(record).to_string();
     assert_golden("local", &printed(&record));
     let (subnet, gateway) = (cidr("fd93:1::/64"), address("fd93:1::1"));
     let extra_subnets = vec![LocalSubnet { subnet, range: None, gateway }];
@@ -326,7 +326,7 @@ fn rules() {
     let tcp6 = |port: u16| (IpFamily::V6, (PortProtocol::Tcp, port));
     let target6 = |last: u16| (IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, last]), 80);
     let group = |port: u16, targets: &[(IpAddr, u16)]| PortGroup {
-        ports: SortedMap::from([(port, 80)]),
+        ports: BTreeMap::from([(port, 80)]),
         backends: targets.iter().map(|(address, _)| *address).collect(),
     };
     let old = HostRules {
@@ -336,14 +336,14 @@ fn rules() {
             SourceRange { link: "so00002a-1000".to_owned(), subnet: cidr("fd00::/64"), masquerades_clients: false },
         ],
         locals: Vec::new(),
-        isolated: SortedSet::new(),
+        isolated: BTreeSet::new(),
         exceptions: Vec::new(),
-        host_ports: SortedMap::from([
+        host_ports: BTreeMap::from([
             ((None, tcp(9000)), target(5)),
             ((Some(address("192.168.77.1")), (IpFamily::V4, (PortProtocol::Udp, 53))), target(6)),
             ((None, tcp6(9000)), target6(5)),
         ]),
-        services: SortedMap::from([
+        services: BTreeMap::from([
             (tcp(8080), group(8080, &[target(5), target(6)])),
             (tcp(8081), group(8081, &[])),
             ((IpFamily::V4, (PortProtocol::Udp, 8080)), group(8080, &[target(5)])),
@@ -352,13 +352,13 @@ fn rules() {
         ]),
         tunnel: None,
         overlay_port: Some(4789),
-        verdicts: SortedMap::new(),
+        verdicts: BTreeMap::new(),
     };
     assert_golden("rules", &(old.rebuild("shoal-00002a").to_string() + "\n"));
     let mut new = old.clone();
     new.services.insert(tcp(8080), group(8080, &[target(6), target(7)]));
     assert_golden("rules-backend", &steps(&old.difference(&new, "shoal-00002a")));
-    new.services = SortedMap::from([(tcp(8080), group(8080, &[])), (tcp(8081), group(8081, &[target(5)]))]);
+    new.services = BTreeMap::from([(tcp(8080), group(8080, &[])), (tcp(8081), group(8081, &[target(5)]))]);
     new.host_ports.clear();
     new.overlay_port = None;
     new.ranges.pop();

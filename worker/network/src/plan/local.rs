@@ -1,7 +1,8 @@
 //! Plans for the devices behind host-local networks.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 use shoal_proto::model::Cidr;
 
 use super::network::detached_bridge_plan;
@@ -27,7 +28,7 @@ pub(crate) struct LocalRecord {
 }
 
 /// Creates the network's device, or whatever part of it is missing.
-pub(crate) fn local_plan(local: &LocalRecord, present: &SortedSet<String>) -> NetworkPlan {
+pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> NetworkPlan {
     let own = |part: LocalSubnet| Cidr { address: part.gateway, prefix: part.subnet.prefix };
     match &local.spec.medium {
         LocalMedium::Bridge => {

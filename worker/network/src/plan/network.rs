@@ -1,9 +1,9 @@
 //! Plans for bridges and overlay networks on the host.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 use shoal_proto::model::Cidr;
 
 use super::{NetworkPlan, Port, Route, Step, StepScope};
@@ -58,7 +58,7 @@ pub(crate) fn bridge_plan(
     bridge: &str,
     (gateway, ipv6): (Cidr, Option<Cidr>),
     mtu: u32,
-    present: &SortedSet<String>,
+    present: &BTreeSet<String>,
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     let host_has_ipv6 = std::iter::once(gateway).chain(ipv6).any(|own| own.address.is_ipv6());
@@ -74,7 +74,7 @@ pub(crate) fn bridge_plan(
 pub(super) fn detached_bridge_plan(
     bridge: &str,
     address_and_mtu: (IpAddr, u32),
-    present: &SortedSet<String>,
+    present: &BTreeSet<String>,
 ) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     bridge_steps(&mut plan, (bridge, false), address_and_mtu, present);
@@ -83,7 +83,7 @@ pub(super) fn detached_bridge_plan(
 }
 
 /// Creates an overlay network, or whatever part of it is missing.
-pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present: &SortedSet<String>) -> NetworkPlan {
+pub(crate) fn network_plan(network: &OverlayRecord, underlay: &Underlay, present: &BTreeSet<String>) -> NetworkPlan {
     let spec = &network.spec;
     let mut plan = NetworkPlan::default();
     // Receivers identify hosts by their bridge's MAC address, so it is derived from the host's address.
@@ -128,7 +128,7 @@ fn bridge_steps(
     plan: &mut NetworkPlan,
     (bridge, host_has_ipv6): (&str, bool),
     address_and_mtu: (IpAddr, u32),
-    present: &SortedSet<String>,
+    present: &BTreeSet<String>,
 ) {
     if !present.contains(bridge) {
         plan.host(Step::Bridge {

@@ -1,15 +1,14 @@
 //! Plans for the FDB and neighbour entries of addresses on other hosts.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-
-use shoal_collections::SortedMap;
 
 use super::network::OverlayRecord;
 use super::{NetworkPlan, Step};
 use crate::MacAddress;
 
 /// Maps each remote overlay address to the underlay address of its host.
-pub(crate) type PeerTable = SortedMap<IpAddr, IpAddr>;
+pub(crate) type PeerTable = BTreeMap<IpAddr, IpAddr>;
 
 /// Returns the steps that turn the entries of `old` into those of `new`. Empty if this host has no VXLAN interface for
 /// the network.

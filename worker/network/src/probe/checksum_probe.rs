@@ -3,9 +3,9 @@
 //! Each round sends two datagrams to every host, one with an offloaded checksum and one with none. If only the latter
 //! gets a reply for several consecutive rounds, the checksums are wrong. A round without any reply is inconclusive.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 
 use super::frame::{Frame, FrameKind};
@@ -16,7 +16,7 @@ use crate::limits::{CHECKSUM_PROBE_REPEATS, CHECKSUM_ROUNDS_MISSED};
 pub(super) struct ChecksumProbes {
     token: u64,
     round: u64,
-    hosts: SortedMap<NodeId, Host>,
+    hosts: BTreeMap<NodeId, Host>,
 }
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ struct Host {
 impl ChecksumProbes {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, round: 0, hosts: SortedMap::new() }
+        Self { token, round: 0, hosts: BTreeMap::new() }
     }
 
     /// Sets the hosts to probe, by overlay address. The state of hosts that remain is kept.
@@ -71,7 +71,7 @@ impl ChecksumProbes {
     }
 
     /// Returns the hosts at which offloaded checksums arrive wrong.
-    pub(super) fn bad_checksum_nodes(&self) -> SortedSet<NodeId> {
+    pub(super) fn bad_checksum_nodes(&self) -> BTreeSet<NodeId> {
         self.hosts.iter().filter(|(_, host)| host.missed > CHECKSUM_ROUNDS_MISSED).map(|(node, _)| *node).collect()
     }
 }

@@ -6,10 +6,9 @@
 //!
 //! Invariant: only replies with this prober's token can activate the fallback port.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::frame::{Frame, FrameKind};
 use crate::ProbePort;
@@ -20,8 +19,8 @@ use crate::limits::{FALLBACK_EXPIRY_ROUNDS, FALLBACK_PEERS_PER_ROUND, FALLBACK_R
 pub(super) struct FallbackPorts {
     token: u64,
     round: u64,
-    hosts: SortedSet<IpAddr>,
-    suspects: SortedMap<IpAddr, FallbackProbe>,
+    hosts: BTreeSet<IpAddr>,
+    suspects: BTreeMap<IpAddr, FallbackProbe>,
     /// The last host that the round-robin sweep marked as suspect.
     cursor: Option<IpAddr>,
 }
@@ -44,7 +43,7 @@ impl FallbackPorts {
         Self { token, ..Self::default() }
     }
 
-    pub(super) fn set_hosts(&mut self, hosts: SortedSet<IpAddr>) {
+    pub(super) fn set_hosts(&mut self, hosts: BTreeSet<IpAddr>) {
         self.suspects.retain(|host, _| hosts.contains(host));
         self.hosts = hosts;
     }

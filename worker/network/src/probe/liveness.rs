@@ -7,9 +7,9 @@
 //! A host's kernel answers pings. Its daemon is probed separately, with an unpadded path MTU probe, which daemons of all
 //! versions answer. That probe has the inverted token, to tell it from those of `path_mtu`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 
 use super::frame::{Frame, FrameKind};
@@ -24,7 +24,7 @@ pub(super) struct Liveness {
     last_tick: Option<Instant>,
     /// Whether any host has replied since the last tick.
     any_reply: bool,
-    hosts: SortedMap<NodeId, Host>,
+    hosts: BTreeMap<NodeId, Host>,
 }
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Host {
 impl Liveness {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, sequence: 0, last_tick: None, any_reply: false, hosts: SortedMap::new() }
+        Self { token, sequence: 0, last_tick: None, any_reply: false, hosts: BTreeMap::new() }
     }
 
     /// Sets the hosts to probe. The state of hosts that remain is kept.
@@ -111,12 +111,12 @@ impl Liveness {
     }
 
     /// Returns the hosts that do not reply.
-    pub(super) fn unreachable_nodes(&self) -> SortedSet<NodeId> {
+    pub(super) fn unreachable_nodes(&self) -> BTreeSet<NodeId> {
         self.hosts.iter().filter(|(_, host)| host.is_unreachable()).map(|(node, _)| *node).collect()
     }
 
     /// Returns the hosts whose kernel replies while their daemon does not.
-    pub(super) fn nodes_without_daemon(&self) -> SortedSet<NodeId> {
+    pub(super) fn nodes_without_daemon(&self) -> BTreeSet<NodeId> {
         self.hosts
             .iter()
             .filter(|(_, host)| host.daemon_missed > PROBES_MISSED + host.delay)

@@ -4,9 +4,9 @@
 //! MTUs are tried at once, and the largest that arrives is the path MTU. The next larger size is tried occasionally.
 //! The MTU of a host that does not reply at all is left unchanged. The actor sends the probes and updates the kernel.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 
 use super::frame::{Frame, FrameKind};
@@ -25,7 +25,7 @@ pub(super) struct PathMtus {
     link_mtu: u16,
     /// The tunnel fragments packets above a known path MTU, so a larger probe would prove nothing and is not tried.
     pub(super) is_in_tunnel: bool,
-    paths: SortedMap<NodeId, Path>,
+    paths: BTreeMap<NodeId, Path>,
 }
 
 /// An action for the actor.
@@ -80,7 +80,7 @@ enum Goal {
 impl PathMtus {
     /// Creates the state with no hosts. `token` distinguishes this prober's frames from others.
     pub(super) fn new(token: u64) -> Self {
-        Self { token, tick: 0, link_mtu: 0, is_in_tunnel: false, paths: SortedMap::new() }
+        Self { token, tick: 0, link_mtu: 0, is_in_tunnel: false, paths: BTreeMap::new() }
     }
 
     /// Sets the MTU of this host's own interface, which is the upper bound for every path.
@@ -140,7 +140,7 @@ impl PathMtus {
     }
 
     /// Returns the hosts whose path MTU is too low for IPv6 on an overlay network.
-    pub(super) fn low_mtu_nodes(&self) -> SortedSet<NodeId> {
+    pub(super) fn low_mtu_nodes(&self) -> BTreeSet<NodeId> {
         let is_low = |path: &Path| {
             let needed = if path.to.host.is_ipv4() { PATH_MTU_IPV6_V4 } else { PATH_MTU_IPV6_V6 };
             path.mtu.is_some_and(|mtu| mtu < needed)

@@ -3,10 +3,10 @@
 //! The probe runs between the hosts' own overlay addresses, so the peer's firewall applies. A result counts only if an
 //! unsolicited datagram to the same port gets a reply, which shows that no firewall is blocking it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NodeId;
 use shoal_spawn::boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,7 +24,7 @@ pub(super) struct TcpProbes {
     /// The running probes. Each yields whether it passed, or `None` if it was inconclusive.
     trials: JoinSet<(NodeId, Option<bool>)>,
     /// The number of consecutive failures.
-    failed: SortedMap<NodeId, u32>,
+    failed: BTreeMap<NodeId, u32>,
     _server: JoinSet<()>,
 }
 
@@ -34,11 +34,11 @@ impl TcpProbes {
         listener.set_nonblocking(true)?;
         let own = listener.local_addr()?;
         let server = JoinSet::from_iter([boxed(serve(TcpListener::from_std(listener)?))]);
-        Ok(Self { own, trials: JoinSet::new(), failed: SortedMap::new(), _server: server })
+        Ok(Self { own, trials: JoinSet::new(), failed: BTreeMap::new(), _server: server })
     }
 
     /// Collects the results of the last round and starts the next.
-    pub(super) fn round(&mut self, hosts: &SortedMap<NodeId, IpAddr>) {
+    pub(super) fn round(&mut self, hosts: &BTreeMap<NodeId, IpAddr>) {
         while let Some(Ok((node, passed))) = self.trials.try_join_next() {
             let failed = self.failed.entry(node).or_default();
             *failed = if passed == Some(false) { failed.saturating_add(1) } else { 0 };
@@ -51,7 +51,7 @@ impl TcpProbes {
     }
 
     /// Returns the hosts that UDP reaches but TCP does not.
-    pub(super) fn black_holed_nodes(&self) -> SortedSet<NodeId> {
+    pub(super) fn black_holed_nodes(&self) -> BTreeSet<NodeId> {
         self.failed.iter().filter(|(_, failed)| **failed >= TCP_PROBE_FAILURES).map(|(node, _)| *node).collect()
     }
 }

@@ -5,14 +5,13 @@
 //! timeout after the other. The next one is queried after a fraction of the timeout, while the earlier ones may still
 //! respond.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use shoal_collections::{IndirectSort, SortedSet};
 use shoal_spawn::boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
@@ -113,7 +112,7 @@ impl Upstream {
         let stagger = options.timeout / UPSTREAM_STAGGER;
         let (mut next_at, patience) = (Instant::now(), Instant::now() + options.timeout - stagger);
         let mut queued = exchanges.into_iter().enumerate();
-        let (mut running, mut unanswered) = (JoinSet::new(), SortedSet::new());
+        let (mut running, mut unanswered) = (JoinSet::new(), BTreeSet::new());
         let (mut nxdomain, mut failure) = (None::<(usize, Vec<u8>)>, None);
         let response = loop {
             let is_final = |(rank, _): &mut (usize, Vec<u8>)| {
@@ -200,7 +199,7 @@ impl UpstreamFailures {
         let timeouts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let is_dead = |(at, times): &(Instant, u32)| *times >= UPSTREAM_FAILURES_MAX && now - *at < UPSTREAM_DEMOTION;
-        servers.indirect_sort_by_key(|server| timeouts.get(server).is_some_and(is_dead));
+        servers.sort_by_key(|server| timeouts.get(server).is_some_and(is_dead));
         servers
     }
 

@@ -2,10 +2,9 @@
 
 mod own_names;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, NetworkId, NetworkService, NetworkTask, ServiceSet, TaskId, short_container_id};
 
 pub(crate) use self::own_names::{AskingTask, Found};
@@ -15,11 +14,11 @@ use super::limits::{TTL_TASK, TTL_VIP};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Zones {
     /// The swarm's networks, which are replaced as a whole.
-    swarm: SortedMap<NetworkId, Zone>,
+    swarm: BTreeMap<NetworkId, Zone>,
     /// The swarm's names are not known yet, so a network without a zone may still get one.
     awaits_swarm: bool,
     /// The local networks, which change one container at a time.
-    local: SortedMap<NetworkId, Zone>,
+    local: BTreeMap<NetworkId, Zone>,
     /// What each container has added to `local`.
     members: HashMap<String, Vec<LocalNames>>,
     /// The container that has each address in `local`.
@@ -33,7 +32,7 @@ pub(crate) struct LocalNames {
     pub(crate) network_name: String,
     /// The first is used for reverse lookups.
     pub(crate) names: Vec<String>,
-    pub(crate) addresses: SortedSet<IpAddr>,
+    pub(crate) addresses: BTreeSet<IpAddr>,
 }
 
 /// A name that one container has for another on a network.
@@ -58,7 +57,7 @@ impl NamedNetwork {
     }
 
     /// An allocated address and, on a dual-stack network, its IPv6 address.
-    fn addresses(&self, allocated: IpAddr) -> SortedSet<IpAddr> {
+    fn addresses(&self, allocated: IpAddr) -> BTreeSet<IpAddr> {
         std::iter::once(allocated).chain(self.paired_ipv6(allocated)).collect()
     }
 }
@@ -79,15 +78,15 @@ struct Zone {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Addresses {
     /// Empty while a service has no running task.
-    pub(crate) addresses: SortedSet<IpAddr>,
+    pub(crate) addresses: BTreeSet<IpAddr>,
     /// In seconds.
     pub(crate) ttl: u32,
 }
 
 impl Zones {
     /// Builds the records of the services and the attached standalone containers on `networks`.
-    pub(crate) fn new(services: &ServiceSet, networks: &SortedMap<NetworkId, NamedNetwork>) -> Self {
-        let mut swarm: SortedMap<_, _> =
+    pub(crate) fn new(services: &ServiceSet, networks: &BTreeMap<NetworkId, NamedNetwork>) -> Self {
+        let mut swarm: BTreeMap<_, _> =
             networks.iter().map(|(id, network)| (*id, Zone::named(&network.name))).collect();
         let unknown = NamedNetwork::default();
         for ((id, address), names) in &services.standalone_names {
@@ -203,7 +202,7 @@ impl Zone {
     }
 
     /// The first name is used for reverse lookups.
-    fn add_container(&mut self, names: &[String], addresses: &SortedSet<IpAddr>) {
+    fn add_container(&mut self, names: &[String], addresses: &BTreeSet<IpAddr>) {
         for name in names {
             self.add_record(name.to_lowercase(), addresses, TTL_TASK);
         }
@@ -212,7 +211,7 @@ impl Zone {
         }
     }
 
-    fn remove_container(&mut self, names: &[String], addresses: &SortedSet<IpAddr>) {
+    fn remove_container(&mut self, names: &[String], addresses: &BTreeSet<IpAddr>) {
         for address in addresses {
             self.reverse.remove(address);
             for name in names.iter().map(|name| name.to_lowercase()) {
@@ -226,8 +225,7 @@ impl Zone {
     }
 
     fn add_service(&mut self, service: &NetworkService, network: &NamedNetwork) {
-        let tasks: SortedSet<IpAddr> =
-            service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
+        let tasks: BTreeSet<IpAddr> = service.tasks.values().flat_map(|task| network.addresses(task.address)).collect();
         let (addresses, ttl) = match service.vip {
             // A client that asks just before the first container runs gets an address that will lead to it.
             Some(vip) if service.resolves_to_tasks && tasks.is_empty() => (network.addresses(vip), TTL_TASK),
@@ -246,7 +244,7 @@ impl Zone {
         }
         // Replicas whose health checks wait for their peers must find each other before any of them is ready. During a
         // start-first update, a host name stays with the running task.
-        let running: SortedSet<&str> = service.tasks.values().flat_map(host_names).collect();
+        let running: BTreeSet<&str> = service.tasks.values().flat_map(host_names).collect();
         for (id, task) in &service.starting {
             let free_names = host_names(task).filter(|name| !running.contains(name));
             self.add_task(*id, task, free_names, &network.addresses(task.address));
@@ -260,19 +258,19 @@ impl Zone {
         id: TaskId,
         task: &NetworkTask,
         host_names: impl Iterator<Item = &'a str>,
-        addresses: &SortedSet<IpAddr>,
+        addresses: &BTreeSet<IpAddr>,
     ) {
         // The short container ID is the default host name.
         self.add_container(&[task.name.clone(), short_container_id(id)], addresses);
         for name in host_names {
-            let none = Addresses { addresses: SortedSet::new(), ttl: TTL_TASK };
+            let none = Addresses { addresses: BTreeSet::new(), ttl: TTL_TASK };
             self.hostnames.entry(name.to_lowercase()).or_insert(none).addresses.extend(addresses);
         }
     }
 
     /// Adds addresses to a name. If services share an alias, it resolves to all of them.
-    fn add_record(&mut self, name: String, addresses: &SortedSet<IpAddr>, ttl: u32) {
-        let entry = self.names.entry(name).or_insert_with(|| Addresses { addresses: SortedSet::new(), ttl });
+    fn add_record(&mut self, name: String, addresses: &BTreeSet<IpAddr>, ttl: u32) {
+        let entry = self.names.entry(name).or_insert_with(|| Addresses { addresses: BTreeSet::new(), ttl });
         entry.addresses.extend(addresses);
         entry.ttl = entry.ttl.min(ttl);
     }
@@ -325,7 +323,7 @@ pub(super) mod tests {
     pub(crate) fn zones_of(service: NetworkService) -> Zones {
         let mut set = ServiceSet::default();
         set.discovery.insert((network(1), ServiceId::from_random(1)), Arc::new(service));
-        Zones::new(&set, &SortedMap::new())
+        Zones::new(&set, &BTreeMap::new())
     }
 
     /// Network 1 has `web` with a VIP and `db` with DNS round-robin. Network 2 has another `web`.

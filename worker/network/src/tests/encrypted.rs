@@ -2,10 +2,10 @@
 //!
 //! The tunnels run in the test's own process.
 
+use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{Id, NodeId, PathFaults, ProbedHost};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -86,7 +86,7 @@ async fn probes_find_the_path_mtu_and_a_lost_tunnel() {
         let (inputs, faults) = mpsc::channel::<PathFaults>(64);
         let prober = Prober::spawn(networks.clone(), inputs);
         let probed = ProbedHost { address: other.node_address(), host: other.address().into(), watched: true };
-        prober.set(Some(ingress()), SortedMap::from([(node(other), probed)]));
+        prober.set(Some(ingress()), BTreeMap::from([(node(other), probed)]));
         probers.push((prober, faults));
     }
     let [host, other] = [&fabric.hosts[0], &fabric.hosts[1]];

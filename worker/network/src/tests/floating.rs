@@ -2,12 +2,12 @@
 
 // tidy: allow sleep-in-test: it polls the state of the kernel, with a deadline
 
+use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{FloatingRole, HostBinding};
 
 use super::fabric::{Fabric, Host, connect, query_udp, within};
@@ -45,7 +45,7 @@ impl<'a> Node<'a> {
 
     fn await_addresses(&self, expected: &[IpAddr]) {
         let floating = &self.floating;
-        let expected: SortedSet<IpAddr> = expected.iter().copied().collect();
+        let expected: BTreeSet<IpAddr> = expected.iter().copied().collect();
         until(|| within(&self.host.namespace, || floating.existing().unwrap()) == expected);
     }
 
@@ -98,7 +98,7 @@ async fn hand_over(mesh_forwarding: Mechanism) {
         assert_eq!(echo(stream), Ok(()), "{stream:?}");
     }
     let heard = std::iter::from_fn(|| old.heard.recv_timeout(PATIENCE).ok());
-    assert_eq!(heard.take(6).collect::<SortedSet<_>>(), ADDRESSES.into());
+    assert_eq!(heard.take(6).collect::<BTreeSet<_>>(), ADDRESSES.into());
 
     old.set(&[], HOLD);
     new.set(&ADDRESSES, HOLD);

@@ -301,7 +301,7 @@ async fn reused_source_port_is_balanced_again() {
     let mesh = mesh(Mechanism::Ebpf).await;
     let host: SocketAddr = at(mesh.fabric.hosts[0].address());
     within(&mesh.client().namespace, || {
-        let mut seen = shoal_collections::SortedSet::new();
+        let mut seen = std::collections::BTreeSet::new();
         let mut port = 0;
         for _ in 0..4 {
             let socket = super::mesh::connect_and_reset(port, host);

@@ -1,6 +1,7 @@
 //! Tests the routing mesh across hosts: every host accepts connections, balances them evenly and preserves the client's
 //! address.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
@@ -14,7 +15,6 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrIn, SockaddrStorage, bind, setsockopt, socket, sockopt,
 };
 use nix::sys::time::TimeVal;
-use shoal_collections::SortedMap;
 
 use super::fabric::{
     BYE, Fabric, Host, connect, ingress, query_udp, serve, service, task_address, task_request, within,
@@ -82,9 +82,9 @@ pub(super) fn sample_backends(
     namespace: &Path,
     address: SocketAddr,
     times: usize,
-) -> (SortedMap<String, usize>, Vec<String>) {
+) -> (BTreeMap<String, usize>, Vec<String>) {
     within(namespace, || {
-        let (mut tasks, mut clients) = (SortedMap::new(), Vec::new());
+        let (mut tasks, mut clients) = (BTreeMap::new(), Vec::new());
         for _ in 0..times {
             for greeting in [SockType::Stream, SockType::Datagram].map(|kind| greeting_from_new_port(kind, address)) {
                 let (task, client) = greeting.split_once(' ').unwrap();

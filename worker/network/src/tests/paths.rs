@@ -1,9 +1,9 @@
 //! Tests paths whose MTU is lower than that of the hosts' interfaces, and the probes that detect them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Id, NodeId, PathFaults, ProbedHost};
 use tokio::sync::mpsc;
 
@@ -82,7 +82,7 @@ impl ProbingHost {
         let (inputs, faults) = mpsc::channel(8);
         let prober = Prober::spawn(networks.clone(), inputs);
         let probed = ProbedHost { address: other.node_address(), host: other.address().into(), watched: true };
-        prober.set(Some(ingress()), SortedMap::from([(node(other), probed)]));
+        prober.set(Some(ingress()), BTreeMap::from([(node(other), probed)]));
         let probing = Self { networks, _prober: prober, faults };
         probing.join(other, host.ingress_spec()).await;
         probing
@@ -95,7 +95,7 @@ impl ProbingHost {
 
     /// Waits until exactly these hosts are reported as unreachable.
     async fn until_unreachable(&mut self, hosts: &[&Host]) {
-        let unreachable: SortedSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
+        let unreachable: BTreeSet<NodeId> = hosts.iter().map(|host| node(host)).collect();
         self.until_reported(PathFaults { unreachable, ..PathFaults::default() }).await;
     }
 

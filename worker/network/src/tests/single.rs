@@ -1,11 +1,11 @@
 //! Single-host tests: egress, host ports, restarts, teardown, and two daemons in one namespace.
 
+use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{AddressFamilies, Cidr, PortProtocol};
 
 use super::fabric::{
@@ -115,18 +115,18 @@ async fn listening_ports_are_detected_from_outside() {
     let networks = fabric.hosts[0].start();
     let endpoint = networks.create_endpoint(bridged("a", Vec::new())).await.unwrap();
     let namespace = &endpoint.netns_path;
-    let ports = SortedSet::from([80, 8080]);
+    let ports = BTreeSet::from([80, 8080]);
     let _open = within(namespace, || TcpListener::bind("0.0.0.0:8080").unwrap());
     let _hidden = within(namespace, || TcpListener::bind("127.0.0.1:80").unwrap());
     let readiness = await_listeners(namespace, &ports, Duration::ZERO).await.unwrap();
-    assert_eq!(readiness.closed, SortedSet::from([80]), "a loopback listener is not reachable from outside");
+    assert_eq!(readiness.closed, BTreeSet::from([80]), "a loopback listener is not reachable from outside");
     assert_eq!(readiness.listening.only_family(), Some("IPv4"));
-    let ports = SortedSet::from([8080, 8081]);
+    let ports = BTreeSet::from([8080, 8081]);
     let waiting = await_listeners(namespace, &ports, Duration::from_secs(30));
     let (readiness, _late) =
         tokio::join!(waiting, async { within(namespace, || TcpListener::bind("[::]:8081").unwrap()) });
-    assert_eq!(readiness.unwrap().closed, SortedSet::new());
-    let both = await_listeners(namespace, &SortedSet::from([8081]), Duration::ZERO).await.unwrap();
+    assert_eq!(readiness.unwrap().closed, BTreeSet::new());
+    let both = await_listeners(namespace, &BTreeSet::from([8081]), Duration::ZERO).await.unwrap();
     assert_eq!(both.listening.0, Some(AddressFamilies::Both), "a dual-stack socket accepts both families");
     let _v6_only_socket = within(namespace, || {
         let socket = nix::sys::socket::socket(
@@ -143,7 +143,7 @@ async fn listening_ports_are_detected_from_outside() {
         nix::sys::socket::listen(&socket, nix::sys::socket::Backlog::new(1).unwrap()).unwrap();
         socket
     });
-    let v6_only = await_listeners(namespace, &SortedSet::from([8082]), Duration::ZERO).await.unwrap();
+    let v6_only = await_listeners(namespace, &BTreeSet::from([8082]), Duration::ZERO).await.unwrap();
     assert_eq!(v6_only.listening.only_family(), Some("IPv6"));
 }
 

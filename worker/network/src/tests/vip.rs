@@ -1,12 +1,12 @@
 //! Tests virtual IPs and DNS redirection with both backends: nftables in each namespace, and eBPF at connect time.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{Cidr, Id, NetworkId};
 
 use super::fabric::{Fabric, Host, connect, query_udp, serve, within};
@@ -106,9 +106,9 @@ impl VipFixture {
     }
 
     /// Connects to the VIP `times` times and returns how often each task answered.
-    pub(super) fn sample_backends(&self, times: usize) -> SortedMap<String, usize> {
+    pub(super) fn sample_backends(&self, times: usize) -> BTreeMap<String, usize> {
         within(&self.client, || {
-            let mut answers = SortedMap::new();
+            let mut answers = BTreeMap::new();
             for _ in 0..times {
                 let (_, greeting) = connect(at(VIP)).unwrap();
                 let (name, client) = greeting.split_once(' ').unwrap();
@@ -163,11 +163,11 @@ async fn a_socket_reports_the_vip_as_its_peer(translation: Mechanism) {
 async fn udp_replies_come_from_the_vip_and_one_task(translation: Mechanism) {
     let fixture = VipFixture::new(translation).await;
     within(&fixture.client, || {
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         for _ in 0..30 {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
             socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
-            let mut tasks = SortedSet::new();
+            let mut tasks = BTreeSet::new();
             for _ in 0..5 {
                 socket.send_to(b"?", at(VIP)).unwrap();
                 let mut buffer = [0; 100];
@@ -204,7 +204,7 @@ async fn a_vip_without_tasks_refuses_immediately(translation: Mechanism) {
     assert!(begin.elapsed() < Duration::from_secs(1), "{:?}", begin.elapsed());
     assert_eq!(fixture.networks.programmed_vips().await.unwrap()["client"][&IpAddr::V4(VIP)], Vec::<IpAddr>::new());
     fixture.set_backends(&[12]).await;
-    assert_eq!(fixture.sample_backends(3), SortedMap::from([("t12".to_owned(), 3)]));
+    assert_eq!(fixture.sample_backends(3), BTreeMap::from([("t12".to_owned(), 3)]));
     fixture.networks.set_services(Vec::new(), Vec::new()).await.unwrap();
     within(&fixture.client, || assert_ne!(connect(at(VIP)).unwrap_err().kind(), ErrorKind::ConnectionRefused));
 }
@@ -214,7 +214,7 @@ async fn a_backend_change_affects_only_new_connections(translation: Mechanism) {
     let mut open: Vec<TcpStream> =
         within(&fixture.client, || (0..20).map(|_| connect(at(VIP)).unwrap().0).collect::<Vec<_>>());
     fixture.set_backends(&[12]).await;
-    assert_eq!(fixture.sample_backends(20), SortedMap::from([("t12".to_owned(), 20)]));
+    assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t12".to_owned(), 20)]));
     fixture.set_backends(&[12, 13]).await;
     assert_eq!(fixture.sample_backends(60).keys().collect::<Vec<_>>(), ["t12", "t13"]);
     open.iter_mut().for_each(|stream| exchange(stream, "still here").unwrap());
@@ -350,7 +350,7 @@ async fn vips_work_in_both_ip_families(translation: Mechanism) {
     };
     fixture.networks.set_services(Vec::new(), both(&TASKS)).await.unwrap();
     within(&fixture.client, || {
-        let mut seen = SortedSet::new();
+        let mut seen = BTreeSet::new();
         for _ in 0..60 {
             let (stream, greeting) = connect(at(vip6)).unwrap();
             assert_eq!(stream.peer_addr().unwrap(), at(vip6));

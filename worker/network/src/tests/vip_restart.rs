@@ -1,10 +1,9 @@
 //! Tests that virtual IPs survive a daemon restart, including one that switches the backend.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
-
-use shoal_collections::SortedMap;
 
 use super::fabric::{Host, connect, within};
 use super::vip::{VIP, VipFixture, at, exchange, overlay, overlay_spec, start, vip};
@@ -15,7 +14,7 @@ async fn a_restart_misses_no_connection(translation: Mechanism) {
     let mut open = within(&fixture.client, || connect(at(VIP)).unwrap().0);
     restart_under_load(&fixture, translation).await;
     exchange(&mut open, "still here").unwrap();
-    assert_eq!(fixture.sample_backends(20), SortedMap::from([("t13".to_owned(), 20)]));
+    assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t13".to_owned(), 20)]));
 }
 
 /// Starts a second daemon with the given backend, as if the first had been killed, while a client connects
@@ -67,7 +66,7 @@ async fn ebpf_takes_over_from_nftables_without_a_gap() {
     let mut open = within(&fixture.client, || connect(at(VIP)).unwrap().0);
     restart_under_load(&fixture, Mechanism::Ebpf).await;
     exchange(&mut open, "still here").unwrap();
-    assert_eq!(fixture.sample_backends(20), SortedMap::from([("t13".to_owned(), 20)]));
+    assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t13".to_owned(), 20)]));
     let listed = within(&fixture.client, || Command::new("nft").args(["list", "ruleset"]).output().unwrap());
     assert!(listed.status.success(), "{listed:?}");
     assert!(!String::from_utf8(listed.stdout).unwrap().contains("10.91.1."), "the table still translates");
@@ -79,7 +78,7 @@ async fn nftables_takes_over_from_ebpf_without_a_gap() {
     let mut open = within(&fixture.client, || connect(at(VIP)).unwrap().0);
     restart_under_load(&fixture, Mechanism::Nftables).await;
     exchange(&mut open, "still here").unwrap();
-    assert_eq!(fixture.sample_backends(20), SortedMap::from([("t13".to_owned(), 20)]));
+    assert_eq!(fixture.sample_backends(20), BTreeMap::from([("t13".to_owned(), 20)]));
     let pins = std::fs::read_dir(fixture.host().exec_root.join("bpf")).unwrap();
     let pins: Vec<String> = pins.map(|pin| pin.unwrap().file_name().into_string().unwrap()).collect();
     let has = |kind: &str| pins.iter().any(|name| name.starts_with(kind));

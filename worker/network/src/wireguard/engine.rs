@@ -3,6 +3,7 @@
 //! They run in a process of their own, which needs no privileges: the network thread opens the device's queues and the
 //! sockets for it. Invariant: dropping the tunnel joins all of its threads.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv6Addr;
 use std::os::fd::OwnedFd;
@@ -12,7 +13,6 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use shoal_collections::SortedSet;
 
 use super::firewall_probe::probe_frame;
 use super::peers::SessionTable;
@@ -129,7 +129,7 @@ impl Tunnel {
         let table = self.shared.table();
         let now = Instant::now();
         let mut ready_keys: Vec<_> = table.own.iter().map(|own| own.public).collect();
-        let mut unreachable = SortedSet::new();
+        let mut unreachable = BTreeSet::new();
         for peer in table.peers() {
             ready_keys.retain(|key| peer.sessions.iter().any(|session| session.own == *key && session.is_ready()));
             if !peer.sessions.iter().any(|session| session.is_alive(now)) {

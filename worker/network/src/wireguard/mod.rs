@@ -28,10 +28,10 @@ mod socket;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
-use shoal_collections::SortedSet;
 use shoal_proto::model::{SensitiveBytes, TunnelKey};
 
 pub use engine::Tunnel;
@@ -83,7 +83,7 @@ pub(super) struct TunnelPeer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TunnelStatus {
     /// The hosts that do not respond.
-    pub(super) unreachable: SortedSet<IpAddr>,
+    pub(super) unreachable: BTreeSet<IpAddr>,
     /// This node's keys with which every peer has an established session.
     pub(super) ready_keys: Vec<TunnelKey>,
     /// Whether a probe of the host firewall was just injected.

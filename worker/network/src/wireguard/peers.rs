@@ -3,14 +3,13 @@
 //! Allocates the session indexes. Invariant: a session lives as long as both of its keys are in the table, whatever
 //! else changes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::PublicKey;
-use shoal_collections::SortedMap;
 use shoal_proto::model::TunnelKey;
 
 use super::TunnelPeer;
@@ -62,7 +61,7 @@ impl SessionTable {
 
     /// Returns a table with these peers and local keys (the active one first). Existing sessions are kept.
     pub(super) fn replaced(&self, own: Vec<OwnKey>, desired: &[TunnelPeer]) -> Self {
-        let kept: SortedMap<(TunnelKey, TunnelKey), Arc<Session>> =
+        let kept: BTreeMap<(TunnelKey, TunnelKey), Arc<Session>> =
             self.by_index.values().map(|(_, session)| ((session.own, session.peer), Arc::clone(session))).collect();
         let mut table = Self { own, last_index: self.last_index, ..Self::default() };
         for spec in desired {

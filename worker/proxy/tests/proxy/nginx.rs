@@ -1,9 +1,9 @@
 //! Sends the same requests through the proxy and through nginx, and compares what the task and the client get.
 
+use std::collections::BTreeMap;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use shoal_collections::SortedMap;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -75,7 +75,7 @@ impl Drop for Nginx {
 struct Message {
     /// The request line, or the status code.
     start: String,
-    headers: SortedMap<String, Vec<String>>,
+    headers: BTreeMap<String, Vec<String>>,
     body: String,
 }
 

@@ -1,9 +1,9 @@
 //! Canaries, sleeping services, and what the proxy reports about them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use shoal_collections::SortedMap;
 use shoal_proto::model::{CanaryRoute, LoadReport, ServiceRecord, Share, Version};
 use shoal_proxy::control::Request;
 use tokio::task::JoinSet;
@@ -49,7 +49,7 @@ async fn the_canary_gets_its_share() {
 #[tokio::test]
 async fn a_browser_stays_on_its_version_until_the_next_canary() {
     let mut proxy = with_canary(Share(5000), &[2]).await;
-    let mut cookies = SortedMap::new();
+    let mut cookies = BTreeMap::new();
     while cookies.len() < 2 {
         let mut client = proxy.send(&get("/", "")).await;
         let (number, task) = proxy.accept().await;

@@ -1,12 +1,12 @@
 //! In-memory images, networks and containers. Like real containers, these survive a restart of the driver.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use shoal_async_trait::async_trait;
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_network::PortReadiness;
 use shoal_proto::model::{
     FloatingRole, GenericResources, Id, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment, NetworkId,
@@ -48,7 +48,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
             spec_version: Version(1),
             service: ServiceId::from_random(1),
             service_name: "web".to_owned(),
-            service_labels: SortedMap::new(),
+            service_labels: BTreeMap::new(),
             slot: 1,
             node: Some(node()),
             status,
@@ -103,7 +103,7 @@ impl Images for FakeImages {
         self.ensure(image, None, report).await.map_err(FetchError::Failed)
     }
 
-    fn set_grants(&self, _grants: SortedSet<ImageGrant>) {}
+    fn set_grants(&self, _grants: BTreeSet<ImageGrant>) {}
 
     fn held(&self) -> Vec<Input> {
         Vec::new()
@@ -144,15 +144,15 @@ impl Endpoints for FakeEndpoints {
     }
     fn watch(&self, _: mpsc::Sender<Input>) {}
 
-    fn probe(&self, _: Option<NetworkId>, hosts: SortedMap<NodeId, ProbedHost>) {
+    fn probe(&self, _: Option<NetworkId>, hosts: BTreeMap<NodeId, ProbedHost>) {
         self.probed.send_replace(hosts.into_keys().collect());
     }
 
-    fn existing_floating(&self) -> Result<SortedSet<IpAddr>, Failure> {
-        Ok(SortedSet::new())
+    fn existing_floating(&self) -> Result<BTreeSet<IpAddr>, Failure> {
+        Ok(BTreeSet::new())
     }
 
-    fn set_floating(&self, _: SortedMap<IpAddr, FloatingRole>, _: SortedSet<IpAddr>, _: mpsc::Sender<Input>) {}
+    fn set_floating(&self, _: BTreeMap<IpAddr, FloatingRole>, _: BTreeSet<IpAddr>, _: mpsc::Sender<Input>) {}
 
     async fn set_peers(&self, _: NetworkId, _: &Peers) -> Result<(), Failure> {
         Ok(())
@@ -167,7 +167,7 @@ impl Endpoints for FakeEndpoints {
     async fn remove(&self, _: &str) -> Result<(), Failure> {
         Ok(())
     }
-    async fn await_ports(&self, _: &Path, _: &SortedSet<u16>, _: Duration) -> Result<PortReadiness, Failure> {
+    async fn await_ports(&self, _: &Path, _: &BTreeSet<u16>, _: Duration) -> Result<PortReadiness, Failure> {
         Ok(PortReadiness::default())
     }
     async fn adopt(&self, _: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
@@ -176,8 +176,8 @@ impl Endpoints for FakeEndpoints {
     async fn verify(&self) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
     }
-    async fn traffic(&self, _: SortedMap<TaskId, PathBuf>) -> SortedMap<TaskId, TaskTraffic> {
-        SortedMap::new()
+    async fn traffic(&self, _: BTreeMap<TaskId, PathBuf>) -> BTreeMap<TaskId, TaskTraffic> {
+        BTreeMap::new()
     }
     async fn teardown(&self) -> Result<(), Failure> {
         *self.torn_down.lock().unwrap() = true;
@@ -195,14 +195,14 @@ pub(super) enum FakeState {
 
 #[derive(Debug)]
 pub(in crate::executor) struct FakeContainers {
-    states: watch::Sender<SortedMap<TaskId, FakeState>>,
-    starts: Mutex<SortedMap<TaskId, u32>>,
+    states: watch::Sender<BTreeMap<TaskId, FakeState>>,
+    starts: Mutex<BTreeMap<TaskId, u32>>,
     inputs: Mutex<Option<mpsc::Sender<Input>>>,
 }
 
 impl Default for FakeContainers {
     fn default() -> Self {
-        Self { states: watch::channel(SortedMap::new()).0, starts: Mutex::default(), inputs: Mutex::default() }
+        Self { states: watch::channel(BTreeMap::new()).0, starts: Mutex::default(), inputs: Mutex::default() }
     }
 }
 

@@ -1,10 +1,10 @@
 //! Merges the log lines of all containers in a request into batches.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, SelectAll, StreamExt, empty, once};
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_engine::{ContainerError, LogPattern, LogQuery, LogRecord, OutputStream};
 use shoal_proto::grpc::{LogBatch, LogGap, LogLine};
 use shoal_proto::model::{LogOptions, LogRequest, LogTarget, TaskId, Timestamp};
@@ -19,7 +19,7 @@ pub(super) struct Batcher<'a> {
     request: &'a LogRequest,
     pattern: Option<LogPattern>,
     /// Tasks whose logs have been opened.
-    opened: SortedSet<TaskId>,
+    opened: BTreeSet<TaskId>,
     items: SelectAll<BoxStream<'static, Item>>,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Batcher<'a> {
     pub(super) fn new(source: Arc<dyn LogSource>, request: &'a LogRequest) -> Self {
         // The manager matches the lines again, so a pattern that only its version accepts is still applied.
         let pattern = request.options.grep.as_deref().and_then(|pattern| LogPattern::new(pattern).ok());
-        Self { source, request, pattern, opened: SortedSet::new(), items: SelectAll::new() }
+        Self { source, request, pattern, opened: BTreeSet::new(), items: SelectAll::new() }
     }
 
     /// Sends all requested lines, followed by a batch marked `last`.
@@ -103,7 +103,7 @@ impl<'a> Batcher<'a> {
     /// Merges the lines that exist now by their times. A log that is followed joins `items` after its last such line.
     async fn send_in_order(&mut self, batches: &mpsc::Sender<LogBatch>) -> Result<(), CallEnded> {
         let key = |item: &Item| (time(item), item.0);
-        let mut heads = SortedMap::new();
+        let mut heads = BTreeMap::new();
         for (container, task) in self.unread(true).await {
             let query = self.query(task, true);
             let mut end = None;

@@ -1,12 +1,12 @@
 //! Tests the log publisher against a mock manager and scripted container logs.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::stream::{StreamExt, pending, repeat, unfold};
-use shoal_collections::SortedMap;
 use shoal_engine::OutputStream;
 use shoal_proto::grpc::logs_server::{Logs, LogsServer};
 use shoal_proto::grpc::{LogsPublished, LogsWantedOfNode, LogsWantedReply};
@@ -28,7 +28,7 @@ type ContainerLog = (TaskId, Option<mpsc::Receiver<i64>>);
 /// Mock log source with one live log per container. Records the queries it receives.
 #[derive(Debug, Default)]
 struct Host {
-    logs: Mutex<SortedMap<String, ContainerLog>>,
+    logs: Mutex<BTreeMap<String, ContainerLog>>,
     created: Option<broadcast::Sender<()>>,
     last_verification: Mutex<Vec<LogQuery>>,
 }
@@ -68,7 +68,7 @@ impl LogSource for Host {
             let time = lines.recv().await?;
             let line = format!("line {time}\n").into();
             let stream = OutputStream::Stdout;
-            Some((Ok(LogRecord { stream, time: Timestamp(time), details: SortedMap::new(), line }), lines))
+            Some((Ok(LogRecord { stream, time: Timestamp(time), details: BTreeMap::new(), line }), lines))
         };
         Ok(unfold(lines, next).boxed())
     }
@@ -221,7 +221,7 @@ async fn follow_includes_new_containers_until_the_manager_ends_the_call() {
 async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_cursor() {
     let (host, mut manager) = (Host::new(), Manager::start().await);
     let (requests, _running) = publisher(&host);
-    let resume = LogResume { started_at: Timestamp(50), after: SortedMap::from([(task_id(1), Timestamp(70))]) };
+    let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
     let request = LogRequest { resume: Some(resume), ..manager.request(LogTarget::Task(task_id(1)), true) };
     requests.send(request).await.unwrap();
     let mut call = manager.call().await;
@@ -238,7 +238,7 @@ async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_curs
         (9, later, true, (Some(Timestamp(50)), None)),
         (10, later, false, (None, Some(3))),
     ] {
-        let resume = LogResume { started_at: Timestamp(50), after: SortedMap::from([(task_id(1), Timestamp(70))]) };
+        let resume = LogResume { started_at: Timestamp(50), after: BTreeMap::from([(task_id(1), Timestamp(70))]) };
         let id = LogRequestId(id);
         requests.send(LogRequest { id, resume: Some(resume), ..manager.request(target, follow) }).await.unwrap();
         let mut call = manager.call().await;
@@ -267,7 +267,7 @@ impl LogSource for Flood {
         let line = move |()| {
             assert!(read.fetch_add(1, Ordering::Relaxed) < 1 << 20, "lines are read although nothing consumes them");
             let (stream, line) = (OutputStream::Stdout, "a line of some length\n".into());
-            Ok(LogRecord { stream, time: Timestamp(1), details: SortedMap::new(), line })
+            Ok(LogRecord { stream, time: Timestamp(1), details: BTreeMap::new(), line })
         };
         Ok(repeat(()).map(line).boxed())
     }

@@ -1,5 +1,6 @@
 //! A temporary host for one test: a network namespace, a data root, an image and a keeper.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,6 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
 use sha2::{Digest, Sha256};
-use shoal_collections::SortedMap;
 use shoal_proto::model::{
     GenericResources, Id, LocalNetwork, Meta, NodeId, ServiceId, Task, TaskAssignment, TaskSpec, TaskState, TaskStatus,
     Timestamp, Version,
@@ -88,7 +88,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
             spec_version: Version(1),
             service: ServiceId::from_random(1),
             service_name: "web".to_owned(),
-            service_labels: SortedMap::new(),
+            service_labels: BTreeMap::new(),
             slot: 1,
             node: Some(NodeId::from_random(1)),
             status: TaskStatus::new(TaskState::Assigned, "", Timestamp::default()),

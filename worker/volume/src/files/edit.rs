@@ -4,6 +4,7 @@
 //! changes are made under the lock that a move needs for its fence and a restore for its rename, so each of those either
 //! sees all of the edits or makes the request fail.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -12,7 +13,6 @@ use std::sync::{Condvar, Mutex, PoisonError};
 
 use rustix::fs::{AtFlags, FallocateFlags, OFlags, RenameFlags};
 use rustix::io::Errno;
-use shoal_collections::SortedSet;
 
 use super::VolumeFiles;
 use super::error::FilesError;
@@ -25,7 +25,7 @@ use crate::limits::{EDIT_TURN_TIMEOUT, FILES_MAX, SEPARATE_SYNCS_MAX};
 /// Lets one request at a time edit each volume.
 #[derive(Debug, Default)]
 pub(crate) struct EditTurns {
-    edited: Mutex<SortedSet<String>>,
+    edited: Mutex<BTreeSet<String>>,
     finished: Condvar,
 }
 
@@ -154,7 +154,7 @@ fn open_file(tree: &Tree, path: &str, access: OFlags) -> Result<File, FilesError
 
 /// Syncs what the steps have changed, apart from the staged entries, which are on disk already.
 fn sync(volume: &Tree, steps: &[Step<'_>]) -> Result<(), FilesError> {
-    let mut directories = SortedSet::new();
+    let mut directories = BTreeSet::new();
     let mut files = Vec::new();
     for step in steps {
         match step.action {

@@ -1,9 +1,8 @@
 //! Compares a request's edits with the volume and turns them into steps, so that a request that cannot succeed changes
 //! nothing.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
-
-use shoal_collections::SortedMap;
 
 use super::error::FilesError;
 use super::state::{FileEdit, FileKind, FileState, join, split};
@@ -61,7 +60,7 @@ impl<'a> Plan<'a> {
             }
             compared.push((edit.path.as_str(), found.map(|entry| entry.stamp())));
         }
-        let mut planner = Planner { tree, planned: SortedMap::new(), steps: Vec::new(), next_staged: edits.len() };
+        let mut planner = Planner { tree, planned: BTreeMap::new(), steps: Vec::new(), next_staged: edits.len() };
         for (index, edit) in edits.iter().enumerate() {
             match &edit.new {
                 Some(new) => planner.put(index, edit, new)?,
@@ -97,7 +96,7 @@ struct Planner<'a, 't> {
     tree: &'t Tree,
     /// The paths that the steps have created, replaced or removed. Only an empty directory gives way, so every other path
     /// is as it is on disk.
-    planned: SortedMap<String, Option<FileKind>>,
+    planned: BTreeMap<String, Option<FileKind>>,
     steps: Vec<Step<'a>>,
     next_staged: usize,
 }

@@ -4,6 +4,7 @@
 //! descriptor, which opens nothing, and is opened through that descriptor only once it is known to be a regular file or a
 //! directory.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -15,7 +16,6 @@ use std::time::Instant;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use sha2::{Digest, Sha256};
-use shoal_collections::SortedMap;
 use shoal_fs::{Confinement, descriptor_path};
 
 use super::error::FilesError;
@@ -85,9 +85,9 @@ impl Tree {
         &self,
         paths: &[String],
         depth: Depth,
-    ) -> Result<SortedMap<String, FileState>, FilesError> {
+    ) -> Result<BTreeMap<String, FileState>, FilesError> {
         let deadline = Instant::now() + READ_FILES_TIMEOUT;
-        let mut files = SortedMap::new();
+        let mut files = BTreeMap::new();
         let mut open = paths.to_vec();
         while let Some(path) = open.pop() {
             if files.contains_key(&path) {

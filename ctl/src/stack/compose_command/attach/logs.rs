@@ -1,6 +1,7 @@
 //! Prints the logs of several containers at once, in Compose's format: `web-1  | text`.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 
@@ -8,7 +9,6 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use shoal_api::types::Task;
-use shoal_collections::SortedSet;
 use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
@@ -55,13 +55,13 @@ pub(super) struct Logs<'a> {
     client: &'a Client,
     palette: Rc<RefCell<Palette>>,
     streams: FuturesUnordered<LocalBoxFuture<'a, Closed>>,
-    open_tasks: SortedSet<String>,
+    open_tasks: BTreeSet<String>,
 }
 
 impl<'a> Logs<'a> {
     pub(super) fn new(client: &'a Client, format: Format) -> Self {
         let palette = Rc::new(RefCell::new(Palette { format, names: Vec::new() }));
-        Self { client, palette, streams: FuturesUnordered::new(), open_tasks: SortedSet::new() }
+        Self { client, palette, streams: FuturesUnordered::new(), open_tasks: BTreeSet::new() }
     }
 
     pub(super) fn announce(&self, names: &[String]) -> Result<(), Error> {

@@ -3,9 +3,9 @@
 //! No two addresses on a network share their last four bytes, because the MAC address and the IPv6 address paired with
 //! an IPv4 address are both derived from those bytes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, ServiceSpec, address_tail,
 };
@@ -17,22 +17,22 @@ use crate::store::Tables;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllocatorCursor {
     /// The address last allocated on each network.
-    pub addresses: SortedMap<NetworkId, IpAddr>,
+    pub addresses: BTreeMap<NetworkId, IpAddr>,
     /// The port last allocated for each protocol.
-    pub ports: SortedMap<PortProtocol, u16>,
+    pub ports: BTreeMap<PortProtocol, u16>,
     /// Services whose allocation is incomplete because a pool is exhausted.
-    pub starved: SortedSet<ServiceId>,
+    pub starved: BTreeSet<ServiceId>,
 }
 
 /// The free addresses of all networks, taking into account allocations that are not in the store yet.
 pub(super) struct Pools<'a> {
     tables: &'a Tables,
-    allocated: SortedSet<(NetworkId, IpAddr)>,
+    allocated: BTreeSet<(NetworkId, IpAddr)>,
     /// Exhausted ranges, keyed by their first address. They are cached because searching a large range takes
     /// milliseconds.
-    full: SortedSet<(NetworkId, u128)>,
+    full: BTreeSet<(NetworkId, u128)>,
     /// The virtual IPs that services have chosen, which they may not hold yet. `None` until a configured subnet needs them.
-    chosen: Option<SortedSet<IpAddr>>,
+    chosen: Option<BTreeSet<IpAddr>>,
 }
 
 /// The allocatable addresses of one subnet, as integers.
@@ -44,7 +44,7 @@ struct AddressRange {
 
 impl<'a> Pools<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, allocated: SortedSet::new(), full: SortedSet::new(), chosen: None }
+        Self { tables, allocated: BTreeSet::new(), full: BTreeSet::new(), chosen: None }
     }
 
     /// Allocates the next free address after the last allocated one, wrapping around, from the first subnet that has
@@ -166,7 +166,7 @@ fn reserved_addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
 /// Returns how many addresses a network has for services and tasks.
 fn size(network: &Network) -> u128 {
     let range_size = |part: &AddressRange| {
-        let reserved: SortedSet<u128> = reserved_addresses(network).map(number_of).collect();
+        let reserved: BTreeSet<u128> = reserved_addresses(network).map(number_of).collect();
         part.last - part.first + 1 - reserved.range(part.first..=part.last).count() as u128
     };
     allocatable_ranges(network).iter().map(range_size).sum()

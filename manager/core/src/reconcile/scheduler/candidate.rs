@@ -1,8 +1,9 @@
 //! A node under consideration by the scheduler, including the placements made in this pass.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use shoal_collections::{Entry, SortedMap};
 use shoal_proto::model::{Node, NodeId, ServiceId, Task};
 
 use crate::limits::FAILURES_MAX;
@@ -86,13 +87,13 @@ impl<'a> Candidate<'a> {
 pub(super) struct Candidates<'a> {
     pub(super) tables: &'a Tables,
     pub(super) nodes: Vec<Candidate<'a>>,
-    indexes: SortedMap<NodeId, usize>,
+    indexes: BTreeMap<NodeId, usize>,
     has_all: bool,
 }
 
 impl<'a> Candidates<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
-        Self { tables, nodes: Vec::new(), indexes: SortedMap::new(), has_all: false }
+        Self { tables, nodes: Vec::new(), indexes: BTreeMap::new(), has_all: false }
     }
 
     /// Returns a node's index, or `None` if there is no such node.

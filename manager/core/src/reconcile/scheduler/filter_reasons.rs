@@ -6,9 +6,9 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt;
 
-use shoal_collections::SortedMap;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Node, NodeId, PlacementFilter, Platform, PortProtocol, TaskReason};
 use shoal_syntax::human::counted;
@@ -290,7 +290,7 @@ impl fmt::Display for PlatformName<'_> {
 /// Counts the nodes that each filter rejected, by reason, and tracks the easiest fix.
 #[derive(Debug, Default)]
 pub(super) struct RejectionSummary {
-    counts: SortedMap<PlacementFilter, SortedMap<String, usize>>,
+    counts: BTreeMap<PlacementFilter, BTreeMap<String, usize>>,
     nearest: Option<(FixCost, String)>,
     /// A node that would fit if it were not down.
     fits_but_down: Option<String>,
@@ -394,7 +394,7 @@ impl RejectionSummary {
     }
 }
 
-fn details(counts: &SortedMap<String, usize>) -> String {
+fn details(counts: &BTreeMap<String, usize>) -> String {
     let mut sorted: Vec<_> = counts.iter().collect();
     sorted.sort_by_key(|(text, count)| (Reverse(**count), (*text).clone()));
     let mut shown: Vec<String> = sorted

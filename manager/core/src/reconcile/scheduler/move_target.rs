@@ -1,6 +1,7 @@
 //! Applies the scheduling filters to the targets of moves.
 
-use shoal_collections::SortedMap;
+use std::collections::BTreeMap;
+
 use shoal_proto::model::{Node, NodeId, ServiceId, Task};
 
 use super::candidate::Candidate;
@@ -10,7 +11,7 @@ use crate::store::{Slot, Tables};
 use crate::volumes::slot_set::is_wanted;
 
 /// The tasks of each service that are about to be added to each node.
-type Added = SortedMap<(ServiceId, NodeId), u64>;
+type Added = BTreeMap<(ServiceId, NodeId), u64>;
 
 /// Checks that the node can run the next tasks of these slots together.
 pub(crate) fn check_room(tables: &Tables, next: &[Task], node: &Node) -> Result<(), String> {

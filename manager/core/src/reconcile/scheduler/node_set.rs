@@ -8,9 +8,8 @@
 //! tasks by label or explains why one fits nowhere.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{NodeId, ServiceId, Task, Timestamp};
 
 use super::candidate::{Candidates, Weight};
@@ -26,7 +25,7 @@ use crate::store::Tables;
 pub(super) struct NodeSet<'a> {
     /// This module refers to a node by its index here.
     visited: Candidates<'a>,
-    classes: SortedMap<Requirements<'a>, Class>,
+    classes: BTreeMap<Requirements<'a>, Class>,
     /// The service being scheduled.
     service: Option<ServiceId>,
     /// The nodes that run tasks of that service, or on which its tasks have failed.
@@ -77,11 +76,11 @@ impl Class {
 impl<'a> NodeSet<'a> {
     pub(super) fn new(tables: &'a Tables) -> Self {
         let visited = Candidates::new(tables);
-        Self { visited, classes: SortedMap::new(), service: None, service_nodes: Vec::new(), placed: 0 }
+        Self { visited, classes: BTreeMap::new(), service: None, service_nodes: Vec::new(), placed: 0 }
     }
 
     /// Selects the service to schedule. `failures` counts the recent failures of its version by node.
-    pub(super) fn select_service(&mut self, tables: &Tables, service: ServiceId, failures: &SortedMap<NodeId, usize>) {
+    pub(super) fn select_service(&mut self, tables: &Tables, service: ServiceId, failures: &BTreeMap<NodeId, usize>) {
         if self.service != Some(service) {
             self.service = Some(service);
             for node in self.service_nodes.drain(..) {
@@ -188,7 +187,7 @@ impl<'a> NodeSet<'a> {
             }
         }
         if assigned.len() < count {
-            let mut ranked: SortedSet<_> =
+            let mut ranked: BTreeSet<_> =
                 self.service_nodes.iter().map(|index| (self.visited.nodes[*index].rank(), *index)).collect();
             assigned.extend(fill(count - assigned.len(), &mut ranked, &mut self.visited.nodes, task));
         }

@@ -7,9 +7,9 @@
 //! migrating task counts on its destination. Every move therefore makes progress, and none is undone.
 
 use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::{
     MountKind, Node, NodeId, NodeState, Service, Task, TaskSpec, TaskState, Timestamp, UpdateState,
 };
@@ -157,7 +157,7 @@ fn best_move<'a>(
     // Among equally placed tasks, the newest has the least to lose.
     placed.sort_by_key(|(task, index)| Reverse((&scores[*index].weights, task.meta.created_at, task.id)));
     // If the worst task of a branch cannot move, neither can the others.
-    let mut branches = SortedSet::new();
+    let mut branches = BTreeSet::new();
     let mut worst = placed.into_iter().filter(|(_, index)| branches.insert(&scores[*index].path));
     worst.find_map(|(task, from)| Some((task, better_node(task, from, (&scores, nodes), now)?)))
 }
@@ -217,7 +217,7 @@ impl SpreadScore {
             labels.iter().map(|label| label_value(&label.spread, node).unwrap_or_default().to_owned()).collect()
         };
         let paths: Vec<Vec<String>> = nodes.iter().map(|node| path(node.node)).collect();
-        let mut counts: SortedMap<&[String], u64> = SortedMap::new();
+        let mut counts: BTreeMap<&[String], u64> = BTreeMap::new();
         for (path, node) in paths.iter().zip(nodes) {
             (1..=path.len()).for_each(|length| *counts.entry(&path[..length]).or_default() += node.service_tasks);
         }

@@ -2,7 +2,8 @@
 //!
 //! The number of the service's tasks already on a node is not included; the scheduling pass checks that separately.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{MountKind, Placement, Platform, PortConfig, ResourceReservations, Task, TaskId};
 
@@ -13,8 +14,8 @@ use crate::store::{is_bridged, required};
 pub(super) struct Requirements<'a> {
     /// Nano-CPUs and bytes of memory.
     resources: (i64, i64),
-    generic: &'a SortedMap<String, u64>,
-    named_generic: &'a SortedMap<String, SortedSet<String>>,
+    generic: &'a BTreeMap<String, u64>,
+    named_generic: &'a BTreeMap<String, BTreeSet<String>>,
     constraints: &'a [String],
     platforms: &'a [Platform],
     host_ports: &'a [PortConfig],

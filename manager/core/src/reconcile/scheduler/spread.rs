@@ -1,7 +1,8 @@
 //! Implements spread preferences: distributes tasks over label values, level by level, and then over the nodes in each
 //! group.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{Node, Preference, Task};
 
 use super::AssignedNode;
@@ -12,9 +13,9 @@ use super::filter::first_rejection;
 #[derive(Debug)]
 pub(super) enum SpreadTree {
     /// One child per label value.
-    Branch { tasks: u64, children: SortedMap<String, SpreadTree> },
+    Branch { tasks: u64, children: BTreeMap<String, SpreadTree> },
     /// The indexes of the candidates that pass the filters, best first.
-    Leaf { tasks: u64, nodes: SortedSet<(Rank, usize)> },
+    Leaf { tasks: u64, nodes: BTreeSet<(Rank, usize)> },
 }
 
 impl SpreadTree {
@@ -37,9 +38,9 @@ impl SpreadTree {
 
     fn empty(branches: bool) -> Self {
         if branches {
-            Self::Branch { tasks: 0, children: SortedMap::new() }
+            Self::Branch { tasks: 0, children: BTreeMap::new() }
         } else {
-            Self::Leaf { tasks: 0, nodes: SortedSet::new() }
+            Self::Leaf { tasks: 0, nodes: BTreeSet::new() }
         }
     }
 
@@ -89,7 +90,7 @@ impl SpreadTree {
 /// Places tasks one at a time on the best node, re-ranking that node after each.
 pub(super) fn fill(
     count: usize,
-    ranked: &mut SortedSet<(Rank, usize)>,
+    ranked: &mut BTreeSet<(Rank, usize)>,
     nodes: &mut [Candidate<'_>],
     task: &Task,
 ) -> Vec<AssignedNode> {
@@ -111,12 +112,12 @@ pub(super) fn fill(
 /// Distributes tasks so that the children's counts become equal, as far as their capacity allows.
 fn spread(
     count: usize,
-    children: &mut SortedMap<String, SpreadTree>,
+    children: &mut BTreeMap<String, SpreadTree>,
     nodes: &mut [Candidate<'_>],
     task: &Task,
 ) -> Vec<AssignedNode> {
     let mut assigned = Vec::new();
-    let mut full: SortedSet<String> = SortedSet::new();
+    let mut full: BTreeSet<String> = BTreeSet::new();
     while assigned.len() < count && full.len() < children.len() {
         let open = children.iter().filter(|(value, _)| !full.contains(*value));
         let usable: u64 = open.clone().map(|(_, child)| child.tasks()).sum();

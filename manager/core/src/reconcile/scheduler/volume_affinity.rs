@@ -6,9 +6,9 @@
 //!
 //! A task always waits for its data on a node in maintenance, and starts there as soon as the node is back.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_collections::SortedSet;
 use shoal_proto::model::{
     Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, ServiceSpec, Task,
     TaskReason, TaskSpec, TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
@@ -342,8 +342,7 @@ impl<'a> Search<'a, '_> {
     /// Returns the slot's other tasks on the node, and those of removed services that use its data.
     fn earlier_tasks(&self, node: NodeId) -> impl Iterator<Item = &'a Arc<Task>> {
         let Self { tables, task, .. } = *self;
-        let names: SortedSet<String> =
-            local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
+        let names: BTreeSet<String> = local_mounts(&task.spec).map(|mount| mount.name_on(tables, task, node)).collect();
         let has_home = self.service.spec.has_home();
         tables.node_tasks(node).filter(move |other| {
             if other.service == task.service {
@@ -457,7 +456,7 @@ impl<'a> Search<'a, '_> {
     }
 
     fn forget_commands(&self, copies: &Records) -> String {
-        let commands: SortedSet<String> = copies.iter().map(|copy| advice::forget_command(self.tables, copy)).collect();
+        let commands: BTreeSet<String> = copies.iter().map(|copy| advice::forget_command(self.tables, copy)).collect();
         Vec::from_iter(commands).join(", or ")
     }
 }
@@ -478,7 +477,7 @@ fn is_on_one_node(copies: &Records) -> bool {
 fn locations(tables: &Tables, copies: &Records) -> String {
     let describe =
         |copy: &Arc<VolumeRecord>| format!("its volume {} is on {}", copy.name, advice::location(tables, copy));
-    let all: SortedSet<String> = copies.iter().map(describe).collect();
+    let all: BTreeSet<String> = copies.iter().map(describe).collect();
     Vec::from_iter(all).join(", and ")
 }
 

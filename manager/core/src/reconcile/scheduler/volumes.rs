@@ -1,6 +1,7 @@
 //! Selects the cluster volumes that a task gets on a node, or explains why it cannot have them.
 
-use shoal_collections::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use shoal_proto::model::{
     Availability, MountKind, Node, NodeDescription, NodeId, Task, Volume, VolumeId, VolumeScope, VolumeSharing,
     VolumeUse,
@@ -77,7 +78,7 @@ pub(crate) fn chosen_volumes(tables: &Tables, task: &Task, node: NodeId) -> Volu
     tables.node(node).and_then(|node| choose(tables, task, node).ok()).unwrap_or_default()
 }
 
-type VolumeChoice = SortedMap<VolumeId, VolumeUse>;
+type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
 
 /// Selects a volume for each mount. Within a group, a volume that is already published on the node is preferred.
 pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
@@ -92,7 +93,7 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
                 check_accessible(tables, volume, node, &chosen).and(check_sharing(volume, node.id, !mount.read_only));
             fits.map_err(|other_cause| cause = cause.max(other_cause)).is_ok()
         });
-        let unused = VolumeUse { node: node.id, mounts: SortedSet::new(), writes: false };
+        let unused = VolumeUse { node: node.id, mounts: BTreeSet::new(), writes: false };
         let volume_user = chosen.entry(found.ok_or(VolumeObstacle { source, cause })?.id).or_insert(unused);
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
@@ -101,7 +102,7 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
 }
 
 /// Returns the nodes that have an unused volume published that the task could use, which avoids another attach.
-pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> SortedSet<NodeId> {
+pub(super) fn nodes_with_idle_volumes(tables: &Tables, task: &Task) -> BTreeSet<NodeId> {
     let sources = task.spec.container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Cluster { source } => Some(volume_name(task, &NodeDescription::default(), source)),
         _ => None,
@@ -122,7 +123,7 @@ fn check_accessible<'a>(
     let is_here = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
     let others = || {
         let on_node = tables.node_volumes(node.id).chain(chosen.keys().filter_map(|id| tables.volume(*id)));
-        on_node.filter(|it| it.id != volume.id && it.spec.driver == *driver).map(|it| it.id).collect::<SortedSet<_>>()
+        on_node.filter(|it| it.id != volume.id && it.spec.driver == *driver).map(|it| it.id).collect::<BTreeSet<_>>()
     };
     if volume.removed {
         Err(ObstacleCause::Missing)

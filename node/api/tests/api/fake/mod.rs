@@ -24,12 +24,12 @@ mod system;
 mod usage;
 mod users;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use shoal_api::types::{Config, EventMessage, ExecInspect, Secret, Service, Task, Timestamp};
 use shoal_api::{ApiError, Backend, ListenAccess, ListenAddress, LogRecord, RemoteNode, serve};
-use shoal_collections::SortedMap;
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::sync::CancellationToken;
 
@@ -52,7 +52,7 @@ struct State {
     secrets: Vec<Secret>,
     configs: Vec<Config>,
     past_events: Vec<EventMessage>,
-    execs: SortedMap<String, containers::Exec>,
+    execs: BTreeMap<String, containers::Exec>,
     loaded: Vec<u8>,
     /// The node of the container `remote`.
     other_node: Option<Arc<dyn RemoteNode>>,

@@ -1,9 +1,9 @@
 //! Compares hosts with the committed state: containers, secrets, networks and service routing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use shoal_collections::{IndirectSort, SortedMap, SortedSet};
 use shoal_manager_core::store::occupies;
 use shoal_proto::model::{
     AttachmentAllocation, Network, NetworkId, NetworkService, NetworkTask, Node, NodeId, PeerEndpoints, PeerTable,
@@ -19,13 +19,13 @@ use crate::stream::Stream;
 impl Swarm<'_> {
     pub(super) fn check_hosts(&self) -> Option<String> {
         if self.streams.len() != self.hosts.len() {
-            let mut seen = SortedSet::new();
+            let mut seen = BTreeSet::new();
             let again: Vec<&Stream> = self.streams.values().filter(|stream| !seen.insert(stream.agent)).collect();
             return Some(format!("{} streams; duplicates: {again:?}", self.streams.len()));
         }
         let published = self.expected_services();
         let (peers, names) = (self.expected_peers(), self.expected_names());
-        let mut tasks: SortedMap<NodeId, SortedSet<TaskId>> = SortedMap::new();
+        let mut tasks: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
         for task in self.committed().tasks.values().filter(|task| runs(task)) {
             if let Some(node) = task.node {
                 tasks.entry(node).or_default().insert(task.id);
@@ -33,7 +33,7 @@ impl Swarm<'_> {
         }
         self.hosts.iter().find_map(|host| {
             let kernel = &host.kernel;
-            let running: SortedSet<TaskId> = kernel.running().collect();
+            let running: BTreeSet<TaskId> = kernel.running().collect();
             let wanted = tasks.remove(&host.node).unwrap_or_default();
             if running != wanted {
                 return Some(format!("{:?} runs {running:?}, expected {wanted:?}", host.id));
@@ -49,7 +49,7 @@ impl Swarm<'_> {
             }
             let attachments =
                 self.committed().nodes.get(&host.node).map(|node| node.attachments.clone()).unwrap_or_default();
-            let known: SortedMap<_, _> =
+            let known: BTreeMap<_, _> =
                 attachments.iter().map(|(id, attachment)| (*id, attachment.spec.clone())).collect();
             if known != kernel.attachments
                 || attachments.values().any(|attachment| attachment.allocation == AttachmentAllocation::Pending)
@@ -83,7 +83,7 @@ impl Swarm<'_> {
     fn check_routes(&self, host: &Host) -> Option<String> {
         let routed = self.committed().services.values().filter(|service| service.spec.labels.contains_key(ROUTE));
         let running = |id| self.tasks_of(id).filter(|task| runs(task)).map(|task| task.id).collect();
-        let expected: SortedMap<&String, Vec<TaskId>> = routed.map(|it| (&it.spec.name, running(it.id))).collect();
+        let expected: BTreeMap<&String, Vec<TaskId>> = routed.map(|it| (&it.spec.name, running(it.id))).collect();
         let on_own_port = |record: &ServiceRecord| {
             record.backends.iter().filter(|(_, backend)| backend.ports.is_empty()).map(|(task, _)| *task).collect()
         };
@@ -93,7 +93,7 @@ impl Swarm<'_> {
     }
 
     /// Returns the networks that a host with these tasks needs.
-    fn networks_of(&self, tasks: &SortedSet<TaskId>) -> SortedSet<NetworkId> {
+    fn networks_of(&self, tasks: &BTreeSet<TaskId>) -> BTreeSet<NetworkId> {
         let tasks = tasks.iter().filter_map(|id| self.committed().tasks.get(id));
         let held = tasks.flat_map(|task| &task.attachments).map(|held| held.network);
         let ingress =
@@ -104,7 +104,7 @@ impl Swarm<'_> {
 
     /// Checks that a worker has exactly the secrets and configs of its non-terminal tasks.
     fn check_secrets(&self, host: &Host) -> Option<String> {
-        let held: SortedSet<SecretOrConfigId> =
+        let held: BTreeSet<SecretOrConfigId> =
             host.agent.iter().flat_map(|agent| agent.core.secret_config_ids()).collect();
         let tasks = self.committed().tasks.values().filter(|task| task.node == Some(host.node));
         let tasks = tasks.filter(|task| occupies(task));
@@ -114,12 +114,12 @@ impl Swarm<'_> {
             };
             task.spec.container.secrets_and_configs.iter().map(sent_as)
         });
-        let wanted: SortedSet<SecretOrConfigId> = wanted.collect();
+        let wanted: BTreeSet<SecretOrConfigId> = wanted.collect();
         (held != wanted).then(|| format!("{:?} has secrets and configs {held:?}, expected {wanted:?}", host.id))
     }
 
-    fn check_networks(&self, host: &Host, peers: &PeerTable, networks: &SortedSet<NetworkId>) -> Option<String> {
-        let existing: SortedSet<NetworkId> = host.kernel.networks.keys().copied().collect();
+    fn check_networks(&self, host: &Host, peers: &PeerTable, networks: &BTreeSet<NetworkId>) -> Option<String> {
+        let existing: BTreeSet<NetworkId> = host.kernel.networks.keys().copied().collect();
         if existing != *networks {
             return Some(format!("{:?} has networks {existing:?}, expected {networks:?}", host.id));
         }
@@ -127,13 +127,13 @@ impl Swarm<'_> {
             let others =
                 || peers.on_network(*id).into_iter().flat_map(|it| it.iter()).filter(|(node, _)| **node != host.node);
             let wrong = !others().eq(existing.peers.iter());
-            let wanted = || others().collect::<SortedMap<_, _>>();
+            let wanted = || others().collect::<BTreeMap<_, _>>();
             wrong.then(|| format!("{:?} has peers {:?} on {id}, expected {:?}", host.id, existing.peers, wanted()))
         })
     }
 
     /// Returns the expected service discovery records for each network.
-    fn expected_names(&self) -> SortedMap<(NetworkId, ServiceId), Arc<NetworkService>> {
+    fn expected_names(&self) -> BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>> {
         let on = |service: &Service, network: NetworkId| {
             let stored = self.committed().networks.get(&network)?;
             let is_it = |target: &str| target == network.to_string() || target == stored.spec.name;
@@ -171,19 +171,19 @@ impl Swarm<'_> {
         pairs.filter_map(|(service, network)| Some(((network, service.id), on(service, network)?))).collect()
     }
 
-    fn expected_attachments_of(&self, node: &Node, network: NetworkId) -> SortedMap<IpAddr, Vec<String>> {
+    fn expected_attachments_of(&self, node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
         let on_it = node.attachments.values().filter(|attachment| attachment.spec.network == network);
         on_it.filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone()))).collect()
     }
 
     /// Returns the expected DNS names of the standalone containers on these networks.
-    fn expected_attachments(&self, networks: &SortedSet<NetworkId>) -> SortedMap<(NetworkId, IpAddr), Vec<String>> {
+    fn expected_attachments(&self, networks: &BTreeSet<NetworkId>) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
         let attachments = self.committed().nodes.values().flat_map(|node| node.attachments.values());
         let found = attachments.filter(|attachment| networks.contains(&attachment.spec.network));
         found.filter_map(|it| Some(((it.spec.network, it.address()?.address), it.spec.names.clone()))).collect()
     }
 
-    fn expected_services(&self) -> SortedMap<ServiceId, Arc<ServiceEndpoints>> {
+    fn expected_services(&self) -> BTreeMap<ServiceId, Arc<ServiceEndpoints>> {
         let ingress = self.committed().networks.values().find(|network| network.spec.ingress).map(|network| network.id);
         let published = |service: &Service| {
             let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
@@ -209,7 +209,7 @@ impl Swarm<'_> {
 
     fn expected_peers(&self) -> PeerTable {
         let is_encrypted = |network: &Network| network.spec.driver_options.contains_key("encrypted");
-        let mut peers: SortedMap<(NetworkId, NodeId), PeerEndpoints> = SortedMap::new();
+        let mut peers: BTreeMap<(NetworkId, NodeId), PeerEndpoints> = BTreeMap::new();
         let ingress = self.committed().networks.values().find(|network| network.spec.ingress).map(|network| network.id);
         for host in self.hosts {
             let Some(node) = self.committed().nodes.get(&host.node) else { continue };
@@ -230,7 +230,7 @@ impl Swarm<'_> {
                 peers.entry((network, host.node)).or_insert_with(empty).addresses.push(address);
             }
         }
-        peers.values_mut().for_each(|peer| peer.addresses.indirect_sort());
-        peers.into_iter().map(|(key, peer)| (key, Arc::new(peer))).collect::<SortedMap<_, _>>().into()
+        peers.values_mut().for_each(|peer| peer.addresses.sort());
+        peers.into_iter().map(|(key, peer)| (key, Arc::new(peer))).collect::<BTreeMap<_, _>>().into()
     }
 }

@@ -1,9 +1,9 @@
 //! Fills the maps of the eBPF fast path, which moves frames between the ports of overlay bridges and encapsulates them.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use nix::net::if_::if_nametoindex;
-use shoal_collections::SortedSet;
 
 use super::{bridged_packets_are_filtered, failed};
 use crate::actor::DataPath;
@@ -45,7 +45,7 @@ impl DataPath<'_> {
     }
 
     /// Sets the only addresses on the ingress network that tasks may send to.
-    pub(in crate::actor) fn set_other_hosts(&mut self, hosts: SortedSet<IpAddr>) -> Result<(), NetworkError> {
+    pub(in crate::actor) fn set_other_hosts(&mut self, hosts: BTreeSet<IpAddr>) -> Result<(), NetworkError> {
         let previous = self.mesh.other_hosts.replace(hosts);
         if previous == self.mesh.other_hosts { Ok(()) } else { self.update_fast_path() }
     }
@@ -88,7 +88,7 @@ impl DataPath<'_> {
     }
 
     /// Returns the fast-path map contents for all overlay bridges, and the names of their ports.
-    fn desired_fast_path(&mut self) -> Result<(FastPath, SortedSet<String>), NetworkError> {
+    fn desired_fast_path(&mut self) -> Result<(FastPath, BTreeSet<String>), NetworkError> {
         let address = self.swarm.data_path_addr;
         let is_local_address = underlay_link(self.executor, address)?.is_some();
         let underlay = match address {
@@ -97,7 +97,7 @@ impl DataPath<'_> {
         };
         // A deleted interface has no index.
         let index = |name: &str| if_nametoindex(name).ok();
-        let (mut fast_path, mut names) = (FastPath::default(), SortedSet::new());
+        let (mut fast_path, mut names) = (FastPath::default(), BTreeSet::new());
         for network in self.networks.values() {
             let tunnel = network.tunnel.as_ref().and_then(|name| Some((name, index(name)?)));
             let (Some(bridge), Some((name, tunnel))) = (index(&network.bridge), tunnel) else { continue };

@@ -6,11 +6,11 @@
 //! No eBPF hook sees SCTP connects, so a namespace also gets nftables rules once an SCTP socket is opened in it. The
 //! first INIT may be sent before the rules exist; it is then retransmitted (RFC 9260, section 5.1).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use shoal_collections::{SortedMap, SortedSet};
 use shoal_proto::model::NetworkId;
 
 use super::super::verify::{Trigger, compare};
@@ -35,11 +35,11 @@ pub(super) struct EbpfTranslator {
     /// Whether programs from a previous build may still be attached as well.
     previous_build_attached: bool,
     /// Containers whose namespaces still have a previous run's nftables table.
-    stale_tables: SortedSet<String>,
+    stale_tables: BTreeSet<String>,
     /// Used for namespaces with SCTP sockets.
     nftables: NftablesTranslator,
     /// The bridges that answer pings, by interface index.
-    ping_responders: SortedMap<u32, (MacAddress, NetworkId)>,
+    ping_responders: BTreeMap<u32, (MacAddress, NetworkId)>,
 }
 
 impl EbpfTranslator {
@@ -52,9 +52,9 @@ impl EbpfTranslator {
             programs,
             applied: Some(applied),
             previous_build_attached: true,
-            stale_tables: SortedSet::new(),
+            stale_tables: BTreeSet::new(),
             nftables: NftablesTranslator::new(exec_root.to_owned(), NetworkScope::Swarm),
-            ping_responders: SortedMap::new(),
+            ping_responders: BTreeMap::new(),
         })
     }
 
@@ -177,7 +177,7 @@ impl VipTranslator for EbpfTranslator {
         }
     }
 
-    fn retain_namespaces(&mut self, cookies: &SortedSet<u64>) {
+    fn retain_namespaces(&mut self, cookies: &BTreeSet<u64>) {
         let pruned = self.programs.namespaces().and_then(|known| {
             let stale = known.into_keys().filter(|cookie| !cookies.contains(cookie));
             let changes = stale.map(|cookie| TableChange::NamespaceRemoved { cookie }).collect();
@@ -192,7 +192,7 @@ impl VipTranslator for EbpfTranslator {
     }
 
     fn update_ping_responders(&mut self, networks: &[&OverlayRecord], executor: &mut Executor) {
-        let mut indices = SortedSet::new();
+        let mut indices = BTreeSet::new();
         for network in networks {
             match self.attach_ping_responder(network, executor) {
                 Ok(index) => indices.extend(index),
@@ -245,7 +245,7 @@ impl VipTranslator for EbpfTranslator {
         Ok(differences)
     }
 
-    fn read_back(&mut self, desired: &DesiredVips, _: &mut Executor) -> Result<SortedMap<String, Vips>, NetworkError> {
+    fn read_back(&mut self, desired: &DesiredVips, _: &mut Executor) -> Result<BTreeMap<String, Vips>, NetworkError> {
         let read = || failed("read the virtual IP maps");
         let backends = self.programs.vips().map_err(read())?.sets();
         let entries = self.programs.namespaces().map_err(read())?;

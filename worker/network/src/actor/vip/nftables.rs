@@ -2,12 +2,10 @@
 //!
 //! Tables are updated incrementally. A table is rebuilt if an update is rejected or its contents are unknown.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::super::verify::{Trigger, compare};
 use super::{ContainerNetns, DesiredVips, VipTranslator, Vips};
@@ -142,7 +140,7 @@ impl VipTranslator for NftablesTranslator {
         executor.close_inside(container);
     }
 
-    fn retain_namespaces(&mut self, _: &SortedSet<u64>) {
+    fn retain_namespaces(&mut self, _: &BTreeSet<u64>) {
         // Tables are deleted along with their namespaces.
     }
 
@@ -183,7 +181,7 @@ impl VipTranslator for NftablesTranslator {
         &mut self,
         desired: &DesiredVips,
         executor: &mut Executor,
-    ) -> Result<SortedMap<String, Vips>, NetworkError> {
+    ) -> Result<BTreeMap<String, Vips>, NetworkError> {
         let of_container = |(container, netns): (&String, &ContainerNetns)| {
             let actual = executor.translations_inside(container, &netns.namespace);
             let step = || format!("read the virtual IP table of {container}");

@@ -1,8 +1,8 @@
 //! Reads a table's DNAT targets back from its sets, chains and maps: which address or port goes to which tasks. Also
 //! reads the counters of ports.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::CStr;
 use std::io;
 use std::net::IpAddr;
@@ -13,7 +13,6 @@ use netlink_packet_netfilter::nftables::{
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use nix::libc::ENOENT;
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::PortProtocol;
 
 use super::super::attribute::values;
@@ -46,7 +45,7 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
             let (vip, slot) = bytes.split_last_chunk()?;
             Some(((address_in(vip)?, u32::from_ne_bytes(*slot)), address_of(&data?)?))
         };
-        let slots: SortedMap<(IpAddr, u32), IpAddr> =
+        let slots: BTreeMap<(IpAddr, u32), IpAddr> =
             elements(channel, VIP_TABLE, sets.backends)?.into_iter().filter_map(read_slot).collect();
         let read_vip = |(key, data): (DataAttribute, Option<DataAttribute>)| {
             let vip = address_of(&key)?;
@@ -69,12 +68,12 @@ pub(crate) fn published(
     table: &str,
     sets: (&str, &str),
     target_ports: &str,
-) -> io::Result<SortedMap<PortKey, Vec<Target>>> {
+) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
     let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
         let DataAttribute::Value(bytes) = data? else { return None };
         Some((port_of(&key)?, u16::from_be_bytes(*bytes.first_chunk()?)))
     };
-    let ports: SortedMap<PortKey, u16> = elements(channel, table, target_ports)?.into_iter().filter_map(read).collect();
+    let ports: BTreeMap<PortKey, u16> = elements(channel, table, target_ports)?.into_iter().filter_map(read).collect();
     let with_port = |(key, backends): (PortKey, Vec<IpAddr>)| {
         let port = if backends.is_empty() { 0 } else { *ports.get(&key)? };
         Some((key, backends.into_iter().map(|address| (address, port)).collect()))
@@ -101,7 +100,7 @@ pub(crate) fn element_counters(
     channel: &mut Channel,
     table: &str,
     set: &str,
-) -> io::Result<SortedMap<PortKey, Counter>> {
+) -> io::Result<BTreeMap<PortKey, Counter>> {
     const EXPRESSION_DATA: u16 = 2;
     const BYTES: u16 = 1;
     const PACKETS: u16 = 2;
@@ -120,9 +119,9 @@ fn read_backends(
     channel: &mut Channel,
     table: &str,
     (forwarded, refused): (&str, &str),
-) -> io::Result<SortedMap<PortKey, Vec<IpAddr>>> {
+) -> io::Result<BTreeMap<PortKey, Vec<IpAddr>>> {
     let references = references_of_chains(channel, table)?;
-    let mut backends = SortedMap::new();
+    let mut backends = BTreeMap::new();
     for (key, _) in elements(channel, table, refused)? {
         backends.extend(port_of(&key).map(|key| (key, Vec::new())));
     }
@@ -137,7 +136,7 @@ fn read_backends(
             Entry::Vacant(slot) => {
                 let found = elements(channel, table, map)?.into_iter().filter_map(|(_, data)| address_of(&data?));
                 let addresses = slot.insert(found.collect());
-                addresses.indirect_sort();
+                addresses.sort();
                 addresses
             }
         };

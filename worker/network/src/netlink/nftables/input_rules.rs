@@ -2,6 +2,7 @@
 //!
 //! `firewall` evaluates what they mean for a port.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -12,7 +13,6 @@ use netlink_packet_netfilter::nftables::{
     NfTablesMessage, Operator, Payload, RuleAttribute, RuleMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterMessageInner};
-use shoal_collections::{IndirectSort, SortedMap};
 use shoal_proto::model::{Cidr, PortProtocol};
 
 use super::super::channel::Channel;
@@ -27,8 +27,8 @@ use crate::firewall::{Conditions, FoundRule, FoundTable, FoundVerdict, IpFamily}
 pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::Result<Vec<FoundTable>> {
     let mut bases: Vec<&FoundChain> = chains.iter().filter(|chain| chain.input && chain.uses > 0).collect();
     bases.retain(|chain| !chain.table.starts_with("shoal-"));
-    bases.indirect_sort_by_key(|chain| chain.priority);
-    let mut tables: SortedMap<(u8, &str), FoundTable> = SortedMap::new();
+    bases.sort_by_key(|chain| chain.priority);
+    let mut tables: BTreeMap<(u8, &str), FoundTable> = BTreeMap::new();
     for base in bases {
         tables.entry((base.family, &base.table)).or_default().input.push(base.name.clone());
     }

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-use shoal_collections::IndirectSort;
 use shoal_proto::model::Cidr;
 
 use crate::firewall::IpFamily;
@@ -52,7 +51,7 @@ fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusi
     for (key, is_end) in keys {
         bounds.push((number(key)?, *is_end));
     }
-    bounds.indirect_sort();
+    bounds.sort();
     let is_interval_set = bounds.iter().any(|(_, is_end)| *is_end);
     let highest = u128::MAX >> (128 - 8 * length);
     let mut ranges: Vec<RangeInclusive<u128>> = Vec::new();

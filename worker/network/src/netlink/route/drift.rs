@@ -1,5 +1,6 @@
 //! Reads the kernel's network configuration in order to check which plan steps are still in effect.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
@@ -9,7 +10,6 @@ use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage};
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::libc::{EHOSTUNREACH, ENETUNREACH};
-use shoal_collections::{SortedMap, SortedSet};
 
 use super::dump::address_of;
 use super::{RouteChannel, family};
@@ -20,22 +20,22 @@ use crate::plan::{Route, Step};
 #[derive(Debug, Default)]
 pub(crate) struct LinkSnapshot {
     /// The names of all interfaces.
-    pub(crate) links: SortedSet<String>,
-    up: SortedSet<String>,
-    mtus: SortedMap<String, u32>,
-    macs: SortedMap<String, Vec<u8>>,
+    pub(crate) links: BTreeSet<String>,
+    up: BTreeSet<String>,
+    mtus: BTreeMap<String, u32>,
+    macs: BTreeMap<String, Vec<u8>>,
     /// Pairs of a port and its bridge.
-    bridge_ports: SortedSet<(String, String)>,
-    addresses: SortedSet<(String, IpAddr)>,
-    neighbours: SortedSet<(String, IpAddr, MacAddress)>,
+    bridge_ports: BTreeSet<(String, String)>,
+    addresses: BTreeSet<(String, IpAddr)>,
+    neighbours: BTreeSet<(String, IpAddr, MacAddress)>,
     /// Bridge FDB entries, by port.
-    fdb: SortedSet<(String, MacAddress)>,
+    fdb: BTreeSet<(String, MacAddress)>,
 }
 
 impl RouteChannel {
     /// Reads a snapshot from the kernel.
     pub(crate) fn snapshot(&mut self) -> io::Result<LinkSnapshot> {
-        let (mut snapshot, mut names, mut ports) = (LinkSnapshot::default(), SortedMap::new(), Vec::new());
+        let (mut snapshot, mut names, mut ports) = (LinkSnapshot::default(), BTreeMap::new(), Vec::new());
         for message in self.channel.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))? {
             let RouteNetlinkMessage::NewLink(link) = message else { continue };
             let name = link.attributes.iter().find_map(|attribute| match attribute {

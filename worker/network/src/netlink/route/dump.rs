@@ -1,5 +1,6 @@
 //! Queries the kernel for interfaces, routes, addresses and VXLAN FDB entries.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,7 +13,6 @@ use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::libc::ENODEV;
-use shoal_collections::SortedSet;
 use shoal_proto::model::{Cidr, HostRoute};
 
 use super::RouteChannel;
@@ -81,7 +81,7 @@ impl RouteChannel {
     }
 
     /// Lists the addresses of all interfaces.
-    pub(crate) fn addresses(&mut self) -> io::Result<SortedSet<IpAddr>> {
+    pub(crate) fn addresses(&mut self) -> io::Result<BTreeSet<IpAddr>> {
         Ok(self.owned_addresses()?.iter().map(|found| found.address).collect())
     }
 
@@ -108,7 +108,7 @@ impl RouteChannel {
     /// Lists the Ethernet interfaces that have an IPv4 address.
     pub(crate) fn addressed_links(&mut self) -> io::Result<Vec<FoundLink>> {
         let found = self.channel.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
-        let addressed: SortedSet<u32> = found
+        let addressed: BTreeSet<u32> = found
             .iter()
             .filter_map(|message| match message {
                 RouteNetlinkMessage::NewAddress(message) if message.header.family == AddressFamily::Inet => {
@@ -154,8 +154,8 @@ impl RouteChannel {
         let mut wanted = RouteMessage::default();
         wanted.header.address_family = AddressFamily::Inet;
         let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
-        let routed: SortedSet<u32> = found.iter().flat_map(route_links).collect();
-        let mut links = SortedSet::new();
+        let routed: BTreeSet<u32> = found.iter().flat_map(route_links).collect();
+        let mut links = BTreeSet::new();
         for index in routed {
             if self.link_at(index)?.iter().find_map(found_link).is_some_and(|link| include(&link.name)) {
                 links.insert(index);
@@ -235,7 +235,7 @@ pub(super) fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
     links.filter(|index| *index != 0).collect()
 }
 
-fn host_route(message: &RouteNetlinkMessage, links: &SortedSet<u32>) -> Option<HostRoute> {
+fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
     let subnet = route_destination(message)?;
     let by_link = route_links(message).iter().any(|link| links.contains(link));
     let RouteNetlinkMessage::NewRoute(message) = message else { return None };

@@ -1,8 +1,8 @@
 //! The names that mean something else to a task than to other containers: those of its own stack and its own service.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use shoal_collections::SortedMap;
 use shoal_proto::model::{NetworkId, ONE_OFF_OF, STACK_LABEL, Task};
 
 use super::{Addresses, Zone, Zones};
@@ -15,7 +15,7 @@ pub(crate) struct AskingTask {
     stack_prefix: Option<String>,
     /// `SERVICE.SLOT.`, with which the names of the tasks in its slot begin.
     slot_prefix: String,
-    addresses: SortedMap<NetworkId, IpAddr>,
+    addresses: BTreeMap<NetworkId, IpAddr>,
     finds_itself: FindsItself,
 }
 
@@ -132,7 +132,7 @@ mod tests {
             addresses: [(network(2), IpAddr::from([10, 0, 2, 9]))].into(),
             finds_itself: FindsItself::UntilReady,
         };
-        let zones = Zones::new(&set, &SortedMap::new());
+        let zones = Zones::new(&set, &BTreeMap::new());
         let found = zones.find_own(&[network(1), network(2)], &task, name)?;
         let records = found.records.into_iter().flat_map(|records| &records.addresses);
         Some(found.own.iter().chain(records).map(ToString::to_string).collect())
