@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use prometheus_client::registry::Registry;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;
@@ -99,7 +99,7 @@ struct Sources {
     node_loss: Mutex<NodeLossCache>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl server::Source for Sources {
     async fn read(&self) -> Registry {
         let (leader, stored, proxy, ports, disks, containers) = tokio::join!(

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_image::{Digest, ImageId, ImageStore, Progress, PullOrigin, Reference, WantedImage};
 use shoal_peer::{Caller, Handler, Peers, Stream};
 use shoal_proto::model::{ImageGrant, ImagePeer, NodeId};
@@ -91,7 +91,7 @@ struct ImageService {
     grants: watch::Receiver<BTreeSet<ImageGrant>>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Handler for ImageService {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let Ok(Ok(text)) = timeout(IMAGE_REQUEST_TIMEOUT, stream.receive::<String>()).await else { return };

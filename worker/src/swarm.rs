@@ -9,7 +9,7 @@ use shoal_proto::model::{NodeCertificate, NodeId, Role};
 use tonic::transport::Channel;
 
 /// Opens connections to managers. The node's implementation uses its certificate; tests use plaintext.
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 pub trait Connect: Debug + Send + Sync {
     /// Connects to the manager at `address` (host:port).
     ///

@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::error::ApiError;
 use crate::types::{
@@ -91,7 +91,7 @@ pub struct Backend {
 }
 
 /// Daemon-wide information and events.
-#[async_trait]
+#[boxed_async]
 pub trait SystemBackend: Send + Sync + 'static {
     /// Returns the daemon's version, for the `Server` header.
     fn server_version(&self) -> String;
@@ -133,7 +133,7 @@ pub struct EventFeed {
 }
 
 /// The swarm and its nodes.
-#[async_trait]
+#[boxed_async]
 pub trait SwarmBackend: Send + Sync + 'static {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError>;
 
@@ -170,7 +170,7 @@ pub trait SwarmBackend: Send + Sync + 'static {
 }
 
 /// Services and tasks.
-#[async_trait]
+#[boxed_async]
 pub trait ServiceBackend: Send + Sync + 'static {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError>;
 
@@ -223,7 +223,7 @@ pub trait ServiceBackend: Send + Sync + 'static {
 }
 
 /// Secrets and configs.
-#[async_trait]
+#[boxed_async]
 pub trait SecretBackend: Send + Sync + 'static {
     /// Omits the secrets' data. Filter keys: id, name, names, label.
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError>;
@@ -254,7 +254,7 @@ pub trait SecretBackend: Send + Sync + 'static {
 }
 
 /// Local images and registry lookups.
-#[async_trait]
+#[boxed_async]
 pub trait ImageBackend: Send + Sync + 'static {
     /// An error before the first message sets the HTTP status. A later error becomes the last message of the stream.
     async fn pull_image(
@@ -298,7 +298,7 @@ pub trait ImageBackend: Send + Sync + 'static {
 }
 
 /// Containers on this node, and exec sessions in them.
-#[async_trait]
+#[boxed_async]
 pub trait ContainerBackend: Send + Sync + 'static {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError>;
 
@@ -319,7 +319,7 @@ pub trait ContainerBackend: Send + Sync + 'static {
 }
 
 /// Swarm networks, local networks and the predefined ones.
-#[async_trait]
+#[boxed_async]
 pub trait NetworkBackend: Send + Sync + 'static {
     /// Filter keys: dangling, driver, id, label, name, scope, type.
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError>;
@@ -338,7 +338,7 @@ pub trait NetworkBackend: Send + Sync + 'static {
 }
 
 /// Local volumes, those of plugins, and cluster volumes.
-#[async_trait]
+#[boxed_async]
 pub trait VolumeBackend: Send + Sync + 'static {
     /// Returns the existing volume if there is one with this name.
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError>;

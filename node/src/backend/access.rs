@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use shoal_api::{AccessBackend, ApiError, Caller, CallerKind, Credential, Identity, RemoteNode};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::{ExecView, RunState};
 use shoal_manager::access::authorize_task;
 use shoal_manager::users::Holder;
@@ -35,7 +35,7 @@ pub(super) struct Access {
     pub(super) execs: UserExecs,
 }
 
-#[async_trait]
+#[boxed_async]
 impl AccessBackend for Access {
     async fn identify(&self, credential: Credential) -> Identity {
         let caller = match credential {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shoal_api::types::{self, Channel, ChannelRequest, ProblemList, Silence};
 use shoal_api::{AlertBackend, ApiError, Caller, ErrorKind};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_manager::limits::LEADER_WAIT;
 use shoal_manager::{alerts, problems};
 use shoal_proto::format::FormatVersion;
@@ -47,7 +47,7 @@ fn change(request: AlertRequest) -> ControlRequest {
     ControlRequest::Alert { request: Box::new(request) }
 }
 
-#[async_trait]
+#[boxed_async]
 impl AlertBackend for Alerts {
     async fn problems(&self, since: Option<types::Timestamp>, with_summary: bool) -> Result<ProblemList, ApiError> {
         let control = self.swarm.control()?;

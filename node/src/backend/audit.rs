@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use shoal_api::types::{AuditEntry, AuditLog, AuditResult};
 use shoal_api::{ApiError, AuditBackend, AuditQuery, Caller};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::Node;
 use shoal_spawn::spawn_blocking;
@@ -94,7 +94,7 @@ impl Audit {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl AuditBackend for Audit {
     async fn pace(&self, caller: &Caller) -> Result<(), ApiError> {
         if caller.is_admin() {

@@ -65,7 +65,7 @@ impl Receiver {
     }
 }
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl Handler for Receiver {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let stored = self.store(&caller, &mut stream).await.map_err(|error| error.to_string());

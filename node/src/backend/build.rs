@@ -13,7 +13,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde_json::json;
 use shoal_api::types::{EndpointSettings, HostConfig, ProgressMessage};
 use shoal_api::{ApiError, BuildBackend, BuildClient, BuildQuery};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_build::buildkit::{BuildKit, PostedBuild, Report};
 use shoal_build::{BuildError, BuildRequest, Builder, CacheMode, ClientServices, ErrorKind, NamedContext};
 use shoal_engine::ContainerSpec;
@@ -35,7 +35,7 @@ pub(super) struct Builds {
     pub(super) networks: Arc<Networks>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl BuildBackend for Builds {
     async fn build_image(
         &self,

@@ -1,11 +1,11 @@
 //! Hands the upgraded connections of buildx clients to the builder's gRPC services.
 
 use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::build::Builds;
 
-#[async_trait]
+#[boxed_async]
 impl BuildKitBackend for Builds {
     async fn serve_buildkit(&self, connection: Box<dyn UpgradedConnection>) {
         self.buildkit.serve(connection).await;

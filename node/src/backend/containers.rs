@@ -10,7 +10,7 @@ use shoal_api::{
     ApiError, ContainerBackend, ContainerListQuery, ErrorKind, ExecOutput, ExecStarted, ExecStreams, LogFeed,
     LogRecord, LogsQuery, OutputStream, TerminalSize,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::{self as container, ContainerError, ExecRequest, LogQuery};
 use shoal_runtime::client::KeeperError;
 use shoal_runtime::failure::Failure;
@@ -30,7 +30,7 @@ pub(super) struct Containers {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl ContainerBackend for Containers {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
         self.container_list(query).await

@@ -7,7 +7,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_api::types::{FilesystemChange, PathStat, Timestamp};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::{CommitOptions, CopyOptions};
 use shoal_image::archive::Change;
 use shoal_worker::WorkerHandle;
@@ -21,7 +21,7 @@ pub(super) struct Files {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl FilesBackend for Files {
     async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError> {
         self.worker.containers().files().stat_path(id, path).await.map(path_stat).map_err(container_error)

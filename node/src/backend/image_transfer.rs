@@ -7,7 +7,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_api::types::{ProgressMessage, SearchResult};
 use shoal_api::{ApiError, ImageTransferBackend, ImportRequest, PushRequest, SearchQuery};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_image::{
     HistoryEntry, ImageConfig, ImageStore, ImportSource, LoadedImage, Platform, Progress, PushOptions, Reference,
     Status,
@@ -21,7 +21,7 @@ pub(super) struct ImageTransfer {
     pub(super) store: ImageStore,
 }
 
-#[async_trait]
+#[boxed_async]
 impl ImageTransferBackend for ImageTransfer {
     async fn push_image(&self, request: PushRequest) -> Result<Messages, ApiError> {
         let name = with_tag(&request.image, &request.tag);

@@ -12,7 +12,7 @@ use shoal_api::types::{
     ProgressMessage, ProjectFiles,
 };
 use shoal_api::{ApiError, ErrorKind, ImageBackend, ImageListQuery, ImageRemoveQuery, PullRequest};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_fs::chain;
 use shoal_image::{
     self as image, ImageError, ImageFilters, ImageId, ImageRecord, PullOptions, Reference, RegistryAuth, Removed,
@@ -36,7 +36,7 @@ pub(super) struct Images {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl ImageBackend for Images {
     async fn pull_image(&self, request: PullRequest) -> Result<Messages, ApiError> {
         let name = request.reference();

@@ -13,7 +13,7 @@ use shoal_api::{
     ApiError, AttachQuery, AttachTarget, AttachedContainer, ContainerCreateQuery, ContainerRemoveQuery, ErrorKind,
     LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::{ContainerError, ContainerSpec, Engine, Owner, WaitFor};
 use shoal_network::AttachmentNetwork;
 use shoal_worker::WorkerHandle;
@@ -32,7 +32,7 @@ pub(super) struct Lifecycle {
     pub(super) networks: Arc<Networks>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl LifecycleBackend for Lifecycle {
     async fn create_container(
         &self,

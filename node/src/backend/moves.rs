@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use shoal_api::types::Move;
 use shoal_api::{ApiError, MoveBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_proto::model::{ControlRequest, MovePhase, MoveRequest, MoveSubject, MoveView, Node, NodeId, NodeState};
 use shoal_worker::{FoundContainer, WorkerHandle, find_container, find_local_container};
 
@@ -20,7 +20,7 @@ pub(super) struct Moves {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl MoveBackend for Moves {
     async fn move_container(&self, container: &str, node: &str) -> Result<Move, ApiError> {
         let control = self.nodes.swarm.control()?;

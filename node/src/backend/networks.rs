@@ -8,7 +8,7 @@ use shoal_api::types::{
     NetworkPruneResponse, NetworkResource,
 };
 use shoal_api::{ApiError, Caller, ErrorKind, NetworkBackend, NetworkInspectQuery, PruneQuery};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_network::{AttachmentNetwork, HostNetworkError, NetworkError};
 use shoal_proto::model::{Cidr, ControlRequest, LocalDriver, Network, NetworkAssignment, NetworkId, TaskFilter};
 use shoal_syntax::access::Right;
@@ -29,7 +29,7 @@ pub(super) struct Networks {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl NetworkBackend for Networks {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         check_filters(&filters)?;

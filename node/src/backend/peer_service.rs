@@ -84,7 +84,7 @@ async fn require_socket(view: &watch::Receiver<Arc<SwarmView>>, node: NodeId) ->
     if has_socket && tables.node(node).is_some() { Ok(()) } else { Err("no task of this node has the label shoal.api") }
 }
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl Handler for Enqueue {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let checked = match &self.1 {

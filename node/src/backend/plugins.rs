@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{AuthConfig, Plugin, PluginConfig, PluginPrivilege, PluginRootFs, ProgressMessage};
 use shoal_api::{ApiError, ErrorKind, PluginBackend, PluginPullRequest};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_image::{Reference, RemotePlugin, StagedPlugin};
 use shoal_plugin::Capability;
@@ -28,7 +28,7 @@ pub(super) struct Plugins {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl PluginBackend for Plugins {
     async fn list_plugins(&self) -> Result<Vec<Plugin>, ApiError> {
         Ok(self.managed.list().iter().map(Installed::describe).collect())

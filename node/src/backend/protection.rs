@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use shoal_api::types::{Protection, StoredBackup};
 use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_manager::{ManagerHandle, backup, backups};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
@@ -40,7 +40,7 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
     Ok((cluster.to_string(), written.map_err(|error| error.to_string())?.map_err(|error| shoal_fs::chain(&error))?))
 }
 
-#[async_trait]
+#[boxed_async]
 impl ProtectionBackend for Protections {
     async fn protections(&self, subject: Option<&str>) -> Result<Vec<Protection>, ApiError> {
         let control = self.nodes.swarm.control()?;

@@ -7,7 +7,7 @@ use shoal_api::types::{
     VolumeForgetResponse,
 };
 use shoal_api::{ApiError, Caller, ErrorKind, ReleaseBackend, RunGuard};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_proto::model::{
     ControlRequest, Id, NetworkSpec, OneOff, Release, ReleaseTarget, RevisionId, SecretOrConfigId, SecretOrConfigKind,
     ServiceSpec, StackSpecs, Version,
@@ -32,7 +32,7 @@ pub(super) struct Releases {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl ReleaseBackend for Releases {
     async fn release(&self, stack: &str, request: ReleaseRequest) -> Result<Revision, ApiError> {
         let ReleaseRequest {

@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde::de::DeserializeOwned;
 use shoal_api::{ApiError, Caller, NodeError, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection, types};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::{ContainerError, Owner};
 use shoal_manager::Tables;
 use shoal_peer::{PausableStream, PeerError, Peers, Stream};
@@ -31,7 +31,7 @@ pub(super) struct Remote {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl RemoteBackend for Remote {
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
         let Some(wanted) = Reference::parse(reference) else { return Ok(None) };
@@ -89,7 +89,7 @@ pub(super) struct AnyManager {
     pub(super) addresses: Vec<String>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl RemoteNode for AnyManager {
     fn name(&self) -> &str {
         "(a manager)"
@@ -246,7 +246,7 @@ async fn await_consent(mut stream: Stream) -> Result<PausableStream, String> {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl RemoteNode for PeerNode {
     fn name(&self) -> &str {
         &self.name

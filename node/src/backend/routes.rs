@@ -8,7 +8,7 @@ use shoal_api::types::{
     RoutePause, RouteRetry,
 };
 use shoal_api::{ApiError, Caller, NodeError, RouteBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
 use shoal_proto::format::FormatVersion;
@@ -28,7 +28,7 @@ pub(super) struct Routes {
     pub(super) proxy: ProxyHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl RouteBackend for Routes {
     async fn routes(&self, host: &str, path: &str, asks_nodes: bool) -> Result<RouteList, ApiError> {
         let tables = self.tables().await?;

@@ -2,7 +2,7 @@
 
 use shoal_api::types::{Config, ConfigSpec, Filters, Secret, SecretSpec};
 use shoal_api::{ApiError, SecretBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_proto::model::{ControlRequest, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Version};
 
 use super::control::bad_request;
@@ -14,7 +14,7 @@ pub(super) struct Secrets {
     pub(super) swarm: SwarmHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl SecretBackend for Secrets {
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError> {
         Ok(self.list_secrets_or_configs(SecretOrConfigKind::Secret, &filters).await?.map(convert::secret).collect())

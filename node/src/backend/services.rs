@@ -12,7 +12,7 @@ use shoal_api::{
     ApiError, Caller, ImageBackend, LogFeed, LogsQuery, RegistryAuthFrom, ServiceBackend, ServiceCreateQuery,
     ServiceListQuery, ServiceUpdateQuery,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_manager::rotation;
 use shoal_proto::model::{
     self, AUTOSCALE, ControlRequest, Network, NetworkId, PullCredentials, Rollback, Sensitive, ServiceMode,
@@ -38,7 +38,7 @@ pub(super) struct Services {
     pub(super) image_watch: Arc<ImageWatch>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl ServiceBackend for Services {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
         let control = self.swarm.control()?;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_api::types::{self, FileEdits, FileStatRequest, FileStatResponse, NodeHostPaths};
 use shoal_api::{ApiError, Caller, RemoteNode, StackFilesBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_image::archive::{ArchiveError, Root, TarWriter, Walk};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::NodeState;
@@ -38,7 +38,7 @@ pub(super) struct StackFiles {
     threads: Arc<Semaphore>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl StackFilesBackend for StackFiles {
     async fn locate_volume(
         &self,

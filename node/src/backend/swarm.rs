@@ -6,7 +6,7 @@ use shoal_api::types::{
     BackupRequest, BackupSummary, Filters, InitRequest, JoinRequest, Node, NodeSpec, RestoreQuery, Swarm, SwarmSpec,
 };
 use shoal_api::{ApiError, SwarmBackend, SwarmUpdateQuery};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_manager::MemberStatus;
 use shoal_manager::ca::{JoinToken, TokenSecret};
 use shoal_manager::keys::UnlockKey;
@@ -27,7 +27,7 @@ pub(super) struct SwarmAdmin {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl SwarmBackend for SwarmAdmin {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError> {
         let control = self.swarm.control()?;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_spawn::spawn_blocking;
 
 use nix::sys::statvfs::statvfs;
@@ -40,7 +40,7 @@ pub(super) struct SwarmUsage {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl SwarmUsageBackend for SwarmUsage {
     async fn swarm_stats(&self, nodes: Vec<String>, mut tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
         let control = self.nodes.swarm.control()?;

@@ -9,7 +9,7 @@ use shoal_api::types::{
 };
 use shoal_api::{ApiError, EventFeed, ImageBackend, ImageListQuery};
 use shoal_api::{SwarmMembership, SystemBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_plugin::Capability;
 use shoal_proto::model::{Cluster, LOG_DRIVERS, NodeState, NodeStatus, NodeView};
 use shoal_runtime::host::HostSupport;
@@ -45,7 +45,7 @@ pub(super) struct System {
     pub(super) doctor: SwarmDoctor,
 }
 
-#[async_trait]
+#[boxed_async]
 impl SystemBackend for System {
     fn server_version(&self) -> String {
         VERSION.to_owned()

@@ -11,7 +11,7 @@ use shoal_api::{
     ApiError, BuildCachePruneQuery, ContainerBackend as _, ContainerListQuery, DiskUsageQuery, ImageBackend as _,
     ImageListQuery, PruneQuery, UsageBackend,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
@@ -35,7 +35,7 @@ pub(super) struct Usage {
     pub(super) volumes: Arc<Volumes>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl UsageBackend for Usage {
     async fn container_stats(&self, id: &str) -> Result<ContainerStats, ApiError> {
         let containers = self.worker.containers();

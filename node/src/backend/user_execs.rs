@@ -192,7 +192,7 @@ impl Permits {
 }
 
 /// Any node may ask, because it learns only about the users who have run a command on it.
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl Handler for Permits {
     async fn handle(&self, _: shoal_peer::Caller, mut stream: Stream) {
         let exchange = async {

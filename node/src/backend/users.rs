@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shoal_api::types::{self, LoginRequest, UserCredentials};
 use shoal_api::{ApiError, Caller, UserBackend, UserChange};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_manager::users::{self, Issuers, TokenError};
 use shoal_manager::{ManagerHandle, Tables};
 use shoal_proto::model::{AccessRequest, ControlRequest, Id, Issued, Meta, Timestamp, User, UserId, UserKey, UserPort};
@@ -124,7 +124,7 @@ fn for_user(credentials: UserCredentials, has_oidc: bool) -> UserCredentials {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl UserBackend for Users {
     async fn list_users(&self) -> Result<Vec<types::User>, ApiError> {
         let caller = Caller::current();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_api::types::{Filters, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
 use shoal_api::{ApiError, ErrorKind, VolumeBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_plugin::{PluginError, short_name};
 use shoal_proto::model::{ControlRequest, Timestamp, Version};
 use shoal_spawn::spawn_blocking;
@@ -23,7 +23,7 @@ pub(super) struct Volumes {
     pub(super) worker: WorkerHandle,
 }
 
-#[async_trait]
+#[boxed_async]
 impl VolumeBackend for Volumes {
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         if request.cluster_volume_spec.is_none() {

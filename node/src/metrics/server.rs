@@ -15,7 +15,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_spawn::{boxed, spawn_blocking};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::Mutex;
@@ -29,7 +29,7 @@ use crate::limits::metrics::{
 use crate::settings::MetricsAddress;
 
 /// Reads the series for one scrape.
-#[async_trait]
+#[boxed_async]
 pub(super) trait Source: Send + Sync + 'static {
     async fn read(&self) -> Registry;
 }
@@ -157,7 +157,7 @@ mod tests {
     #[derive(Default)]
     struct Overlap(AtomicUsize);
 
-    #[async_trait]
+    #[boxed_async]
     impl Source for Overlap {
         async fn read(&self) -> Registry {
             self.0.fetch_add(1, Ordering::SeqCst);

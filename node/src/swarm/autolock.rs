@@ -97,7 +97,7 @@ impl SwarmNode {
 #[derive(Debug)]
 struct LockedConnector;
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl shoal_worker::Connect for LockedConnector {
     async fn connect(
         &self,

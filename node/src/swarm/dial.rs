@@ -32,7 +32,7 @@ pub(super) struct Connector {
     pub(super) role: Role,
 }
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl shoal_worker::Connect for Connector {
     async fn connect(
         &self,

@@ -64,7 +64,7 @@ fn check_recursive_removal(source: &Source) -> Vec<String> {
 
 /// Each use of these with a new type compiles about a hundred functions.
 fn check_large_generics(source: &Source) -> Vec<String> {
-    let is_exempt = ["tests", "spawn"].iter().any(|directory| source.path.starts_with(directory));
+    let is_exempt = ["tests", "support/spawn"].iter().any(|directory| source.path.starts_with(directory));
     if is_exempt || source.is_test() {
         return Vec::new();
     }

@@ -8,9 +8,9 @@ use std::path::Path;
 
 /// Each crate's directory and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("async-trait", &[]),
-    ("fs", &[]),
-    ("spawn", &[]),
+    ("support/boxed-async", &[]),
+    ("support/fs", &[]),
+    ("support/spawn", &[]),
     ("proto/template", &[]),
     ("proto/syntax", &[]),
     ("proto", &["shoal-template", "shoal-syntax"]),
@@ -127,7 +127,7 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
         let is_allowed = |name: &str| match name {
-            "shoal-async-trait" | "shoal-fs" | "shoal-spawn" => {
+            "shoal-boxed-async" | "shoal-fs" | "shoal-spawn" => {
                 !WITHOUT_IO.contains(directory) && !CORES.contains(directory)
             }
             _ => allowed.contains(&name),

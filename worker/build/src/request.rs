@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::ContainerSpec;
 use shoal_image::{Platform, RegistryAuth};
 use shoal_proto::model::SensitiveBytes;
@@ -76,7 +76,7 @@ pub enum NamedContext {
 }
 
 /// The client's side of a build.
-#[async_trait]
+#[boxed_async]
 pub trait Session: Send + Sync {
     /// Returns a context, with `.dockerignore` applied. `None` names the main one.
     ///
@@ -112,7 +112,7 @@ pub enum Source<'a> {
 }
 
 /// The client's services that are available before the build context is read.
-#[async_trait]
+#[boxed_async]
 pub trait ClientServices: Send + Sync {
     async fn secret(&self, id: &str) -> Result<Option<SensitiveBytes>, BuildError>;
 

@@ -7,7 +7,7 @@ use std::{fs::File, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
@@ -31,7 +31,7 @@ use super::{
 };
 
 /// Supplies content by digest. Each method fails unless the content has that digest.
-#[async_trait]
+#[boxed_async]
 pub(super) trait Source: Sync {
     async fn manifest(&self, digest: &Digest) -> Result<ManifestContent, ImageError>;
     async fn config(&self, config: &Descriptor) -> Result<Bytes, ImageError>;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_spawn::boxed;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::DropGuard;
@@ -296,7 +296,7 @@ struct RegistrySource<'a> {
     reference: &'a Reference,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Source for RegistrySource<'_> {
     async fn manifest(&self, digest: &Digest) -> Result<ManifestContent, ImageError> {
         self.session.manifest(&self.reference.at_digest(digest.clone())).await

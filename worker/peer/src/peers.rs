@@ -29,7 +29,7 @@ pub struct CertificateHolder {
 }
 
 /// A service that other nodes can call.
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 pub trait Handler: Send + Sync + 'static {
     /// Authorizes the caller and serves its stream.
     async fn handle(&self, caller: Caller, stream: Stream);

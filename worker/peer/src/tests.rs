@@ -41,7 +41,7 @@ impl Credentials for TestCredentials {
 /// Answers each message with the caller's ID and the message.
 struct Echo;
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl Handler for Echo {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         loop {
@@ -117,7 +117,7 @@ async fn both_ends_must_be_the_expected_nodes_of_one_swarm() {
 /// Tells the caller whether it is a manager.
 struct CheckManager;
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl Handler for CheckManager {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         stream.send(&caller.require_manager().await.is_ok()).await.unwrap();
@@ -152,7 +152,7 @@ async fn a_manager_needs_both_its_certificate_and_its_current_membership() {
 /// Passes its streams to the test.
 struct Collect(mpsc::Sender<Stream>);
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl Handler for Collect {
     async fn handle(&self, _: Caller, stream: Stream) {
         self.0.send(stream).await.unwrap();

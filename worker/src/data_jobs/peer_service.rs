@@ -1,7 +1,7 @@
 //! Lets a manager list a repository's backups through the node that writes them, which is known to reach it.
 
 use serde::{Deserialize, Serialize};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_peer::{Caller, Handler, Peers, Stream};
 use shoal_proto::model::{Node, Repository};
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ struct Request {
 #[derive(Debug)]
 pub(super) struct BackupLister(pub(super) Copies);
 
-#[async_trait]
+#[boxed_async]
 impl Handler for BackupLister {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let Ok(Ok(Request { repository, subjects })) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive()).await else {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_peer::{Caller, Handler, Stream};
 use shoal_proto::model::{DataJobId, DataJobSuccess, DataWork, StagedCopy, Tree};
 use shoal_spawn::spawn_blocking;
@@ -133,7 +133,7 @@ impl Destination for Upload<'_> {
 #[derive(Debug)]
 pub(super) struct Receiver(pub(super) watch::Receiver<BTreeMap<DataJobId, Arc<Job>>>);
 
-#[async_trait]
+#[boxed_async]
 impl Handler for Receiver {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let Ok(Ok(offer)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Offer>()).await else { return };

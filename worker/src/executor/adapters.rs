@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_network::probe::Prober;
 use shoal_network::{
     Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, FloatingAddresses, HostPort,
@@ -57,7 +57,7 @@ impl SwarmEndpoints {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Endpoints for SwarmEndpoints {
     async fn existing_networks(&self) -> Result<Vec<NetworkId>, Failure> {
         self.networks.actor().networks().await.map_err(failure)

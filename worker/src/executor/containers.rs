@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt, unfold};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::events::LocalEventKind;
 use shoal_engine::{
     ContainerError, ContainerRecord, EarlierFiles, Engine, ExitInfo, HealthStatus, KeptLayer, LogQuery, Notification,
@@ -64,7 +64,7 @@ impl TaskContainers {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Containers for TaskContainers {
     fn id_of(&self, task: TaskId) -> String {
         container_id(task)
@@ -172,7 +172,7 @@ impl Containers for TaskContainers {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl LogSource for TaskContainers {
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)> {
         let matching = self.engine.list().into_iter().rev().filter(|view| belongs_to(&view.record, target));

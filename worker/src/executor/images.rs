@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_image::{
     ImageError, ImageId, ImageStore, Progress, PullOptions, PullOrigin, PullTotals, Reference, RegistryAuth,
 };
@@ -29,7 +29,7 @@ pub(crate) struct StoreImages {
     pub(crate) downloaded: Arc<Notify>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Images for StoreImages {
     async fn ensure(
         &self,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_network::{ContainerInterface, PortReadiness};
 use shoal_proto::model::{
     DataJobAssignment, DataJobId, FloatingRole, ImageGrant, ImagePeer, MoveId, NetworkAssignment, NetworkId, NodeId,
@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, watch};
 use crate::peer_images::FetchError;
 
 /// Pulls images, and exchanges them with other nodes.
-#[async_trait]
+#[boxed_async]
 pub(crate) trait Images: Debug + Send + Sync {
     /// Makes the image available under the pull policy of services, and returns its ID. Reports progress periodically.
     async fn ensure(
@@ -58,7 +58,7 @@ pub(crate) trait Moves: Debug + Send + Sync {
 }
 
 /// Manages this host's swarm networks and the endpoints of tasks.
-#[async_trait]
+#[boxed_async]
 pub(crate) trait Endpoints: Debug + Send + Sync {
     /// Lists the networks that an earlier daemon created.
     async fn existing_networks(&self) -> Result<Vec<NetworkId>, Failure>;
@@ -115,7 +115,7 @@ pub(crate) struct TaskEndpoint {
 }
 
 /// Runs the containers of tasks.
-#[async_trait]
+#[boxed_async]
 pub(crate) trait Containers: Debug + Send + Sync {
     /// Returns the ID of a task's container. It is derived from the task's ID, so a crash never leads to a second
     /// container.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_engine::{FinalState, MoveContent, MoveManifest};
 use shoal_fs::chain;
 use shoal_image::Digest;
@@ -24,7 +24,7 @@ fn offered_to(transfers: &Transfers, caller: NodeId, id: MoveId) -> Option<(Arc<
     Some((Arc::clone(assignment), Arc::clone(transfer)))
 }
 
-#[async_trait]
+#[boxed_async]
 impl Handler for Mover {
     async fn handle(&self, caller: Caller, mut stream: Stream) {
         let Ok(Ok(request)) = timeout(MOVE_REQUEST_TIMEOUT, stream.receive::<Request>()).await else { return };

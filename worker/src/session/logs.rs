@@ -29,7 +29,7 @@ use crate::limits::{LOG_BATCH_QUEUE_CAPACITY, PUBLICATIONS_MAX};
 pub(crate) type Lines = BoxStream<'static, Result<LogRecord, ContainerError>>;
 
 /// Source of container logs.
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 pub(crate) trait LogSource: std::fmt::Debug + Send + Sync {
     /// Returns the target's existing containers, oldest first.
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)>;

@@ -10,7 +10,7 @@ use crate::session::{Lines, LogSource};
 #[derive(Debug)]
 pub(crate) struct NoLogs;
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl LogSource for NoLogs {
     fn containers(&self, _: LogTarget) -> Vec<(String, TaskId)> {
         Vec::new()

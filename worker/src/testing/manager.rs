@@ -27,7 +27,7 @@ pub(crate) fn task_id(n: u128) -> TaskId {
 #[derive(Debug)]
 pub(crate) struct PlaintextConnector;
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl crate::Connect for PlaintextConnector {
     async fn connect(&self, address: &str) -> Result<Channel, Box<dyn Error + Send + Sync>> {
         Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await?)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_syntax::access::{Allowances, Right, Rights};
 
 use crate::types::{AuditEntry, AuditLog, AuditResult, LoginRequest, Timestamp, User, UserCredentials};
@@ -38,7 +38,7 @@ impl fmt::Debug for Identity {
 }
 
 /// Identifies callers, and checks their rights for containers.
-#[async_trait]
+#[boxed_async]
 pub trait AccessBackend: Send + Sync + 'static {
     async fn identify(&self, credential: Credential) -> Identity;
 
@@ -67,7 +67,7 @@ pub enum UserChange {
 }
 
 /// Users, their certificates, and the allowances of stacks.
-#[async_trait]
+#[boxed_async]
 pub trait UserBackend: Send + Sync + 'static {
     async fn list_users(&self) -> Result<Vec<User>, ApiError>;
     async fn create_user(&self, user: User, lifetime: Option<Duration>) -> Result<UserCredentials, ApiError>;
@@ -96,7 +96,7 @@ pub struct AuditQuery {
 }
 
 /// Writes this node's audit log, and reads those of all nodes.
-#[async_trait]
+#[boxed_async]
 pub trait AuditBackend: Send + Sync + 'static {
     /// Waits until the caller may cause another entry. Fails if it is far above its rate.
     async fn pace(&self, caller: &Caller) -> Result<(), ApiError>;

@@ -1,11 +1,11 @@
 //! The backend trait for problems, and for the channels and silences of their notifications.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{Channel, ChannelRequest, ProblemList, Silence, Timestamp};
 
-#[async_trait]
+#[boxed_async]
 pub trait AlertBackend: Send + Sync {
     /// Also works without a leader, but then returns no summary.
     async fn problems(&self, since: Option<Timestamp>, with_summary: bool) -> Result<ProblemList, ApiError>;

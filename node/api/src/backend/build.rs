@@ -5,13 +5,13 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{AuthConfig, HostConfig, ProgressMessage};
 
 /// Runs and cancels builds.
-#[async_trait]
+#[boxed_async]
 pub trait BuildBackend: Send + Sync + 'static {
     /// Reads the context and checks the request. The returned stream runs the build, and dropping it cancels the build.
     /// If a step fails, its last message says so.

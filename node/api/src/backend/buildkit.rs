@@ -1,11 +1,11 @@
 //! The backend trait for BuildKit's gRPC protocol, which buildx and Compose use to build. The server only upgrades the
 //! connections; the backend speaks HTTP/2 on them.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves upgraded connections. Each call lasts as long as its connection, and is cancelled when the daemon stops.
-#[async_trait]
+#[boxed_async]
 pub trait BuildKitBackend: Send + Sync + 'static {
     /// Serves the gRPC calls of a client on the connection of `POST /grpc`.
     async fn serve_buildkit(&self, connection: Box<dyn UpgradedConnection>);

@@ -4,14 +4,14 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{ContainerConfig, FilesystemChange, PathStat};
 
 /// Reads and writes the files of a container, whether it is running or not. An archive that is incomplete ends with an
 /// error.
-#[async_trait]
+#[boxed_async]
 pub trait FilesBackend: Send + Sync + 'static {
     async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError>;
 

@@ -1,6 +1,6 @@
 //! The backend trait for the HTTP routes of services.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{
@@ -9,7 +9,7 @@ use crate::types::{
 };
 
 /// Reports the routes, and the traffic and the logs of the nodes' proxies.
-#[async_trait]
+#[boxed_async]
 pub trait RouteBackend: Send + Sync {
     /// With a host, it lists only the route that would get a request for that host and path.
     async fn routes(&self, host: &str, path: &str, asks_nodes: bool) -> Result<RouteList, ApiError>;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::types::{
     ContainerCreateRequest, ContainerCreateResponse, HostConfig, NetworkConnectRequest, NetworkDisconnectRequest,
@@ -12,7 +12,7 @@ use crate::types::{
 use crate::{ApiError, AttachTarget, ContainerCreateQuery, ExecStreams, TerminalSize};
 
 /// Operations that change containers.
-#[async_trait]
+#[boxed_async]
 pub trait LifecycleBackend: Send + Sync + 'static {
     /// Returns the container's ID, and a warning for each limit that the host cannot enforce.
     async fn create_container(

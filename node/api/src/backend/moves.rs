@@ -1,12 +1,12 @@
 //! The backend trait for moves of containers, and of tasks with their volumes, between nodes.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::Move;
 
 /// Starts, shows and cancels moves. A method that starts a move returns as soon as the managers have stored it.
-#[async_trait]
+#[boxed_async]
 pub trait MoveBackend: Send + Sync + 'static {
     /// Moves a standalone container, which may be on any node.
     async fn move_container(&self, container: &str, node: &str) -> Result<Move, ApiError>;

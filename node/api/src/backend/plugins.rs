@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{AuthConfig, Plugin, PluginPrivilege, ProgressMessage};
 
 /// Managed plugins.
-#[async_trait]
+#[boxed_async]
 pub trait PluginBackend: Send + Sync + 'static {
     /// Returns all plugins. The server applies the filters.
     async fn list_plugins(&self) -> Result<Vec<Plugin>, ApiError>;

@@ -1,6 +1,6 @@
 //! The backend trait for backups and standby copies.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{Protection, StoredBackup, Timestamp};
@@ -15,7 +15,7 @@ pub enum ProtectionAction {
 }
 
 /// A subject is a service or `SERVICE.SLOT`. The empty one is the swarm's state.
-#[async_trait]
+#[boxed_async]
 pub trait ProtectionBackend: Send + Sync {
     /// Without a subject, it lists all.
     async fn protections(&self, subject: Option<&str>) -> Result<Vec<Protection>, ApiError>;

@@ -1,6 +1,6 @@
 //! The backend trait for stack revisions and one-off tasks.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, VolumeForgetResponse};
@@ -9,7 +9,7 @@ use crate::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, 
 pub type RunGuard = Box<dyn Send>;
 
 /// A method that starts a release returns as soon as the managers have stored it.
-#[async_trait]
+#[boxed_async]
 pub trait ReleaseBackend: Send + Sync + 'static {
     async fn release(&self, stack: &str, request: ReleaseRequest) -> Result<Revision, ApiError>;
 

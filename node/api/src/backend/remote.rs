@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::types::Task;
 use crate::{ApiError, UpgradedConnection};
 
 /// Finds containers across the swarm, and connects to their ports.
-#[async_trait]
+#[boxed_async]
 pub trait RemoteBackend: Send + Sync + 'static {
     /// Finds the container of a task on another node. Returns `None` if this node should answer for `reference`.
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError>;
@@ -31,7 +31,7 @@ pub struct RemoteContainer {
 }
 
 /// Another node of the swarm.
-#[async_trait]
+#[boxed_async]
 pub trait RemoteNode: std::fmt::Debug + Send + Sync + 'static {
     /// Returns the hostname, escaped for use in messages.
     fn name(&self) -> &str;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::types::{FileStatRequest, FileStatResponse, NodeHostPaths};
 use crate::{ApiError, RemoteNode};
 
 /// The server has checked that the caller may deploy the stack. The methods for files act on this node, and only on a plain
 /// local volume with the stack's label.
-#[async_trait]
+#[boxed_async]
 pub trait StackFilesBackend: Send + Sync + 'static {
     /// Checks that the caller could mount the volume in the stack, and finds the node by its name or ID. Returns `None` for
     /// this node. Needs a manager.

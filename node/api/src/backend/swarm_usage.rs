@@ -1,6 +1,6 @@
 //! The backend trait for the resource usage and the volumes of all nodes of a swarm.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{
@@ -9,7 +9,7 @@ use crate::types::{
 
 /// The `swarm_` methods need a manager, and collect what the `node_` methods return on each node. Nodes and services
 /// are given by name or ID, and an empty list selects all.
-#[async_trait]
+#[boxed_async]
 pub trait SwarmUsageBackend: Send + Sync + 'static {
     /// If `tasks` names services, only the nodes that run them are sampled.
     async fn swarm_stats(&self, nodes: Vec<String>, tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError>;

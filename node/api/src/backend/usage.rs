@@ -1,6 +1,6 @@
 //! The backend trait for resource usage and pruning on this node.
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
 use crate::types::{
@@ -9,7 +9,7 @@ use crate::types::{
 };
 
 /// Container stats, process lists, disk usage and pruning.
-#[async_trait]
+#[boxed_async]
 pub trait UsageBackend: Send + Sync + 'static {
     /// Returns a container's current stats, or only its ID and name if it is not running. The server adds the previous
     /// sample.

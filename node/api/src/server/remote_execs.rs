@@ -49,7 +49,7 @@ mod tests {
     #[derive(Debug)]
     struct Unreachable;
 
-    #[shoal_async_trait::async_trait]
+    #[shoal_boxed_async::boxed_async]
     impl RemoteNode for Unreachable {
         fn name(&self) -> &'static str {
             "node"

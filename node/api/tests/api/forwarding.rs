@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use shoal_api::types::{ContainerInspect, ExecInspect, IdResponse, decode};
 use shoal_api::{ApiError, RemoteNode, UpgradedConnection, get_from_node};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -141,7 +141,7 @@ async fn a_node_serves_only_listed_routes_and_the_containers_of_tasks() {
 #[derive(Debug)]
 struct FailingNode;
 
-#[async_trait]
+#[boxed_async]
 impl RemoteNode for FailingNode {
     fn name(&self) -> &str {
         "host2"
@@ -211,7 +211,7 @@ async fn a_tunnel_to_a_silent_program_closes_when_its_client_has_gone() {
 #[derive(Debug)]
 struct FixedNode(Option<(u16, String)>);
 
-#[async_trait]
+#[boxed_async]
 impl RemoteNode for FixedNode {
     fn name(&self) -> &str {
         "host2"

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use shoal_api::types::AuthConfig;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_build::{BuildError, Builder, ClientServices, Context, ErrorKind, Session, Source};
 use shoal_image::RegistryAuth;
 use shoal_proto::model::SensitiveBytes;
@@ -27,7 +27,7 @@ impl RequestServices {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl ClientServices for RequestServices {
     async fn secret(&self, id: &str) -> Result<Option<SensitiveBytes>, BuildError> {
         Ok(self.secrets.get(id).cloned())
@@ -56,7 +56,7 @@ pub(super) struct RequestSession {
     pub(super) credentials: BTreeMap<String, AuthConfig>,
 }
 
-#[async_trait]
+#[boxed_async]
 impl Session for RequestSession {
     async fn context(&self, name: Option<&str>, _paths: &[String]) -> Result<Arc<Context>, BuildError> {
         match name {

@@ -11,7 +11,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::http::uri::PathAndQuery;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_image::RegistryAuth;
 use shoal_proto::model::SensitiveBytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -116,7 +116,7 @@ impl Client {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl ClientServices for Client {
     async fn secret(&self, id: &str) -> Result<Option<SensitiveBytes>, BuildError> {
         let found: Option<Secret> = self

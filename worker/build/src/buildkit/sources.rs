@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rustix::fs::{MemfdFlags, memfd_create};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_image::archive::EntryKind;
 use shoal_image::{CacheKind, RegistryAuth};
 use shoal_syntax::dockerignore;
@@ -202,7 +202,7 @@ fn read_patterns(directory: &Context, name: &str) -> Result<Option<Vec<String>>,
     Ok(text.map(|text| dockerignore::parse(&decode_lossy(&text))))
 }
 
-#[async_trait]
+#[boxed_async]
 impl Session for Sources {
     async fn context(&self, name: Option<&str>, paths: &[String]) -> Result<Arc<Context>, BuildError> {
         let title = match (name, &self.options.archive) {

@@ -1,7 +1,7 @@
 //! The receiving side of an image transfer: another host as the source of a fetch.
 
 use bytes::Bytes;
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_syntax::human::byte_size;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
@@ -118,7 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Peer<S> {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Source for Peer<S> {
     async fn manifest(&self, digest: &Digest) -> Result<ManifestContent, ImageError> {
         self.document(digest, limits::MANIFEST_BYTES_MAX).await

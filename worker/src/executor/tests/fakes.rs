@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_network::PortReadiness;
 use shoal_proto::model::{
     FloatingRole, GenericResources, Id, ImageGrant, ImagePeer, LocalNetwork, Meta, NetworkAssignment, NetworkId,
@@ -78,7 +78,7 @@ impl FakeImages {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Images for FakeImages {
     async fn ensure(
         &self,
@@ -131,7 +131,7 @@ impl FakeEndpoints {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Endpoints for FakeEndpoints {
     async fn existing_networks(&self) -> Result<Vec<NetworkId>, Failure> {
         Ok(Vec::new())
@@ -249,7 +249,7 @@ impl FakeContainers {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl Containers for FakeContainers {
     fn id_of(&self, task: TaskId) -> String {
         task.to_string()

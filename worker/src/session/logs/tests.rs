@@ -47,7 +47,7 @@ impl Host {
     }
 }
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl LogSource for Host {
     fn containers(&self, target: LogTarget) -> Vec<(String, TaskId)> {
         let logs = self.logs.lock().unwrap();
@@ -252,7 +252,7 @@ async fn task_exit_ends_the_stream_and_a_resumed_request_continues_from_its_curs
 #[derive(Debug, Default)]
 struct Flood(Arc<AtomicUsize>);
 
-#[shoal_async_trait::async_trait]
+#[shoal_boxed_async::boxed_async]
 impl LogSource for Flood {
     fn containers(&self, _: LogTarget) -> Vec<(String, TaskId)> {
         vec![("c1".to_owned(), task_id(1))]

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use shoal_api::types::{AuditEntry, AuditLog};
 use shoal_api::{AccessBackend, ApiError, AuditBackend, AuditQuery, Caller, Credential, Identity, RemoteNode};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_syntax::access::Right;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl AccessBackend for Fake {
     async fn identify(&self, _: Credential) -> Identity {
         Identity { caller: Caller::host("uid:0"), revoked: None }
@@ -34,7 +34,7 @@ impl AccessBackend for Fake {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl AuditBackend for Fake {
     async fn pace(&self, _: &Caller) -> Result<(), ApiError> {
         Ok(())

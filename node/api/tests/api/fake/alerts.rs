@@ -2,12 +2,12 @@
 
 use shoal_api::types::{Channel, ChannelRequest, Problem, ProblemList, Silence, SwarmSummary, Timestamp};
 use shoal_api::{AlertBackend, ApiError};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_syntax::problem::Rule;
 
 use super::{Fake, no_such};
 
-#[async_trait]
+#[boxed_async]
 impl AlertBackend for Fake {
     async fn problems(&self, since: Option<Timestamp>, with_summary: bool) -> Result<ProblemList, ApiError> {
         self.record(format!("problems({since:?}, {with_summary})"));

@@ -5,11 +5,11 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::ProgressMessage;
 use shoal_api::{ApiError, BuildBackend, BuildQuery};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl BuildBackend for Fake {
     fn cancel_build(&self, id: &str) {
         self.record(format!("cancel_build({id})"));

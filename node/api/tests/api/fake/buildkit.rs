@@ -1,12 +1,12 @@
 //! The fake's side of BuildKit's upgraded connections. It echoes its arguments and closes the connection.
 
 use shoal_api::{BuildKitBackend, BuildSession, UpgradedConnection};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::io::AsyncWriteExt as _;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl BuildKitBackend for Fake {
     async fn serve_buildkit(&self, mut connection: Box<dyn UpgradedConnection>) {
         connection.write_all(b"grpc").await.unwrap();

@@ -14,7 +14,7 @@ use shoal_api::{
     ApiError, ByteReader, ByteWriter, ContainerBackend, ContainerListQuery, ExecOutput, ExecStarted, ExecStreams,
     LogFeed, LogRecord, LogsQuery, OutputStream, TerminalSize,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::process::{Child, Command};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
@@ -36,7 +36,7 @@ fn container(id: &str) -> Result<(), ApiError> {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl ContainerBackend for Fake {
     async fn list_containers(&self, query: ContainerListQuery) -> Result<Vec<ContainerSummary>, ApiError> {
         let ContainerListQuery { all, limit, size, filters } = query;

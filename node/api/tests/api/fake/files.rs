@@ -7,11 +7,11 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_api::types::{FilesystemChange, PathStat};
 use shoal_api::{ApiError, CommitRequest, ExtractQuery, FilesBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, no_such, time};
 
-#[async_trait]
+#[boxed_async]
 impl FilesBackend for Fake {
     async fn stat_path(&self, id: &str, path: &str) -> Result<PathStat, ApiError> {
         self.record(format!("stat_path({id}, {path})"));

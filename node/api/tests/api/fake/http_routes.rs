@@ -5,11 +5,11 @@ use shoal_api::types::{
     RoutePause, RouteRetry,
 };
 use shoal_api::{ApiError, RouteBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl RouteBackend for Fake {
     async fn routes(&self, _: &str, _: &str, _: bool) -> Result<RouteList, ApiError> {
         Ok(RouteList::default())

@@ -11,7 +11,7 @@ use shoal_api::{
     ApiError, ImageBackend, ImageListQuery, ImageRemoveQuery, ImageTransferBackend, ImportRequest, PullRequest,
     PushRequest, SearchQuery,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, time};
 
@@ -19,7 +19,7 @@ const DIGEST: &str = "sha256:ab0000000000000000000000000000000000000000000000000
 
 type Messages = BoxStream<'static, Result<ProgressMessage, ApiError>>;
 
-#[async_trait]
+#[boxed_async]
 impl ImageBackend for Fake {
     async fn pull_image(&self, request: PullRequest) -> Result<Messages, ApiError> {
         self.record(format!("pull_image({}, {:?})", request.reference(), request.auth));
@@ -120,7 +120,7 @@ impl ImageBackend for Fake {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl ImageTransferBackend for Fake {
     async fn push_image(&self, request: PushRequest) -> Result<Messages, ApiError> {
         let PushRequest { image, tag, platform, auth } = request;

@@ -9,11 +9,11 @@ use shoal_api::{
     ApiError, AttachQuery, AttachTarget, AttachedContainer, ContainerCreateQuery, ContainerRemoveQuery, ErrorKind,
     ExecOutput, ExecStreams, LifecycleBackend, StopQuery, TerminalSize, WaitCondition,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{CONTAINER_ID, Fake};
 
-#[async_trait]
+#[boxed_async]
 impl LifecycleBackend for Fake {
     async fn create_container(
         &self,

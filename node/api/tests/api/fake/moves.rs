@@ -2,7 +2,7 @@
 
 use shoal_api::types::{Move, MovePhase};
 use shoal_api::{ApiError, MoveBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, no_such};
 
@@ -10,7 +10,7 @@ fn new_move(kind: &str, name: &str) -> Move {
     Move { id: "move1".into(), kind: kind.into(), name: name.into(), ..Move::default() }
 }
 
-#[async_trait]
+#[boxed_async]
 impl MoveBackend for Fake {
     async fn move_container(&self, container: &str, node: &str) -> Result<Move, ApiError> {
         self.record(format!("move_container({container}, {node})"));

@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use shoal_api::types::{AuthConfig, Plugin, PluginPrivilege, ProgressMessage};
 use shoal_api::{ApiError, PluginBackend, PluginPullRequest};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::Fake;
 
@@ -25,7 +25,7 @@ fn done() -> Messages {
     stream::iter([Ok(ProgressMessage::status("done"))]).boxed()
 }
 
-#[async_trait]
+#[boxed_async]
 impl PluginBackend for Fake {
     async fn list_plugins(&self) -> Result<Vec<Plugin>, ApiError> {
         Ok(vec![plugin()])

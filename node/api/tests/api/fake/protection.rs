@@ -2,11 +2,11 @@
 
 use shoal_api::types::{Protection, StoredBackup};
 use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl ProtectionBackend for Fake {
     async fn protections(&self, _: Option<&str>) -> Result<Vec<Protection>, ApiError> {
         Ok(Vec::new())

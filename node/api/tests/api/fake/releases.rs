@@ -2,11 +2,11 @@
 
 use shoal_api::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, VolumeForgetResponse};
 use shoal_api::{ApiError, ReleaseBackend, RunGuard};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl ReleaseBackend for Fake {
     async fn release(&self, stack: &str, request: ReleaseRequest) -> Result<Revision, ApiError> {
         self.record(format!("release({stack}, {:?})", request.options));

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use shoal_api::types::Task;
 use shoal_api::{ApiError, PeerServer, RemoteBackend, RemoteContainer, RemoteNode, UpgradedConnection};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use super::{CONTAINER_ID, Fake};
 
-#[async_trait]
+#[boxed_async]
 impl RemoteBackend for Fake {
     async fn locate_container(&self, reference: &str) -> Result<Option<RemoteContainer>, ApiError> {
         let named_task = (reference == "remote.1.t1").then(|| Task { id: "t1".into(), slot: 1, ..Task::default() });
@@ -62,7 +62,7 @@ impl Fake {
 #[derive(Debug)]
 struct FakeNode(PeerServer);
 
-#[async_trait]
+#[boxed_async]
 impl RemoteNode for FakeNode {
     fn name(&self) -> &str {
         "host2"

@@ -2,11 +2,11 @@
 
 use shoal_api::types::{Config, ConfigSpec, Filters, Secret, SecretSpec};
 use shoal_api::{ApiError, SecretBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, find, no_such, time};
 
-#[async_trait]
+#[boxed_async]
 impl SecretBackend for Fake {
     async fn list_secrets(&self, filters: Filters) -> Result<Vec<Secret>, ApiError> {
         let state = self.record_and_lock(format!("list_secrets({})", filters.to_json()));

@@ -10,7 +10,7 @@ use shoal_api::{
     ApiError, LogFeed, LogRecord, LogsQuery, OutputStream, ServiceBackend, ServiceCreateQuery, ServiceListQuery,
     ServiceUpdateQuery,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, NODE_ID, State, find, no_such, task_name, time};
 
@@ -81,7 +81,7 @@ fn log_feed(query: &LogsQuery, task: &Task) -> LogFeed {
     LogFeed { tty: false, records: futures_util::stream::iter(records).boxed() }
 }
 
-#[async_trait]
+#[boxed_async]
 impl ServiceBackend for Fake {
     async fn list_services(&self, query: ServiceListQuery) -> Result<Vec<Service>, ApiError> {
         let state =

@@ -8,11 +8,11 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_api::types::{FileStatRequest, FileStatResponse, FileState, HostPath, NodeHostPaths};
 use shoal_api::{ApiError, RemoteNode, StackFilesBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, NODE_ID};
 
-#[async_trait]
+#[boxed_async]
 impl StackFilesBackend for Fake {
     async fn locate_volume(&self, _: &str, _: &str, node: &str) -> Result<Option<Arc<dyn RemoteNode>>, ApiError> {
         Ok(self.lock().other_node.clone().filter(|_| node == "remote"))

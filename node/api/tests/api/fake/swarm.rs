@@ -10,7 +10,7 @@ use shoal_api::types::{
 use shoal_api::{
     ApiError, NetworkBackend, NetworkInspectQuery, PruneQuery, SwarmBackend, SwarmUpdateQuery, VolumeBackend,
 };
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{Fake, NODE_ID, no_such, time};
 
@@ -40,7 +40,7 @@ fn only_node(id: &str) -> Result<(), ApiError> {
     if [NODE_ID, "host-1"].contains(&id) { Ok(()) } else { Err(no_such("node", id)) }
 }
 
-#[async_trait]
+#[boxed_async]
 impl SwarmBackend for Fake {
     async fn inspect_swarm(&self) -> Result<Swarm, ApiError> {
         self.record("inspect_swarm()".into());
@@ -115,7 +115,7 @@ impl SwarmBackend for Fake {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl NetworkBackend for Fake {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         self.record(format!("list_networks({})", filters.to_json()));
@@ -158,7 +158,7 @@ impl NetworkBackend for Fake {
     }
 }
 
-#[async_trait]
+#[boxed_async]
 impl VolumeBackend for Fake {
     async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
         self.record(format!("create_volume({}, {:?})", request.name, request.labels));

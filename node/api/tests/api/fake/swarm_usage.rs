@@ -5,7 +5,7 @@ use shoal_api::types::{
     VolumeForgetResponse, VolumeRecord,
 };
 use shoal_api::{ApiError, HistoryQuery, NodeHistoryQuery, SwarmUsageBackend, TaskStatsQuery};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::Fake;
 
@@ -29,7 +29,7 @@ fn record(name: &str, host: &str) -> VolumeRecord {
     VolumeRecord { name: name.into(), node_id: format!("n{host}"), hostname: host.into(), ..VolumeRecord::default() }
 }
 
-#[async_trait]
+#[boxed_async]
 impl SwarmUsageBackend for Fake {
     async fn swarm_stats(&self, nodes: Vec<String>, tasks: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
         self.record(format!("swarm_stats({nodes:?}, {:?}, {})", tasks.services, tasks.listed));

@@ -6,12 +6,12 @@ use shoal_api::types::{
     RuntimeInfo, SwarmInfo, SystemInfo, SystemVersion, Timestamp, VersionComponent,
 };
 use shoal_api::{ApiError, EventFeed, SwarmMembership, SystemBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Fake, NODE_ID};
 
-#[async_trait]
+#[boxed_async]
 impl SystemBackend for Fake {
     fn server_version(&self) -> String {
         "0.1.0".into()

@@ -5,11 +5,11 @@ use shoal_api::types::{
     ImagesPruneResponse, MemoryStats, ProcessList, VolumesPruneResponse,
 };
 use shoal_api::{ApiError, BuildCachePruneQuery, DiskUsageQuery, PruneQuery, UsageBackend};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 
 use super::{CONTAINER_ID, Fake, no_such, time};
 
-#[async_trait]
+#[boxed_async]
 impl UsageBackend for Fake {
     async fn container_stats(&self, id: &str) -> Result<ContainerStats, ApiError> {
         // Each sample is one second after the previous one, with half a second of CPU time used on a two-CPU host.

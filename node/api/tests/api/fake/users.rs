@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use shoal_api::types::{LoginRequest, User, UserCredentials};
 use shoal_api::{ApiError, UserBackend, UserChange};
-use shoal_async_trait::async_trait;
+use shoal_boxed_async::boxed_async;
 use shoal_syntax::access::Allowances;
 
 use super::Fake;
 
-#[async_trait]
+#[boxed_async]
 impl UserBackend for Fake {
     async fn list_users(&self) -> Result<Vec<User>, ApiError> {
         Err(no_users())

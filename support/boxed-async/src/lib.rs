@@ -1,4 +1,4 @@
-//! `#[async_trait]` for Shoal's own traits: turns each `async fn` into a method that returns a boxed future.
+//! `#[boxed_async]` for Shoal's own traits: turns each `async fn` into a method that returns a boxed future.
 //!
 //! The `async-trait` crate gives each reference a lifetime of its own, with a `where` clause. Under such clauses the
 //! compiler does not cache its proofs that types are `Send`, and proving it again in each method took two thirds of the
@@ -14,7 +14,7 @@ use syn::{Block, FnArg, ImplItem, Item, Lifetime, ReturnType, Signature, Stmt, T
 
 /// Put this on a trait and on each of its implementations.
 #[proc_macro_attribute]
-pub fn async_trait(_: TokenStream, item: TokenStream) -> TokenStream {
+pub fn boxed_async(_: TokenStream, item: TokenStream) -> TokenStream {
     let mut item = syn::parse_macro_input!(item as Item);
     match &mut item {
         Item::Trait(definition) => {
