@@ -1,7 +1,7 @@
 //! Performs the data jobs that the core begins: snapshots, backups, standby copies, and the switch to a copy.
 //!
 //! It makes no decisions. Each job runs on a thread of its own, and locks the directories that it uses, so it waits for a
-//! cancelled job that has yet to end. internals/backups.md describes the files.
+//! cancelled job that has yet to end. docs/internals/backups.md describes the files.
 
 mod backups;
 mod copies;

@@ -1,4 +1,4 @@
-//! Decides what a client may do and see. internals/access.md describes all checks.
+//! Decides what a client may do and see. docs/internals/access.md describes all checks.
 //!
 //! The leader authorizes a request against the state that it is then applied to, so nothing can change in between.
 

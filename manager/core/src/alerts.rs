@@ -1,4 +1,4 @@
-//! Decides which channel is told of which problem, and when. internals/problems.md describes the mechanism.
+//! Decides which channel is told of which problem, and when. docs/internals/problems.md describes the mechanism.
 //!
 //! There is no queue: the news that is due follows from the records, the channels and the silences in the store. The
 //! shell formats and sends the messages that the [`Planner`] returns.

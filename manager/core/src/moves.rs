@@ -1,4 +1,4 @@
-//! Moves of containers and of tasks with their volumes: the leader's decisions. internals/moves.md has the protocol.
+//! Moves of containers and of tasks with their volumes: the leader's decisions. docs/internals/moves.md has the protocol.
 //!
 //! `requests` creates and cancels moves, `admit` validates new ones, and `controller` advances them. `slot` has the
 //! checks that they share.

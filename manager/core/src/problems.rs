@@ -1,4 +1,4 @@
-//! Finds the swarm's problems, and keeps their records. internals/problems.md has the design.
+//! Finds the swarm's problems, and keeps their records. docs/internals/problems.md has the design.
 //!
 //! `controller` chooses the subjects to evaluate. The modules that are named after subjects have the rules, which
 //! describe the present state of one subject. `tracker` decides from their findings when a record begins and ends.

@@ -2,7 +2,7 @@
 //!
 //! The scheduler, drains, moves, explanations and dry runs learn where data is only from `records`, so they agree.
 //! A record is written in the log entry that assigns a task, and a node receives only committed assignments, so no task
-//! writes to a volume that has no record. internals/volume-records.md has the rules.
+//! writes to a volume that has no record. docs/internals/volume-records.md has the rules.
 
 pub(crate) mod advice;
 pub(crate) mod anonymous;

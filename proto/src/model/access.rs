@@ -1,4 +1,4 @@
-//! Users, the allowances of stacks, and who makes a request. internals/access.md describes the checks.
+//! Users, the allowances of stacks, and who makes a request. docs/internals/access.md describes the checks.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,6 @@
 //! The record of the node on which a service runs with the others that share its state.
 //!
-//! internals/volume-records.md describes how homes are chosen.
+//! docs/internals/volume-records.md describes how homes are chosen.
 
 use serde::{Deserialize, Serialize};
 use shoal_syntax::label::HOME;

@@ -1,7 +1,7 @@
 //! Moves of a standalone container, or of a task's local volumes, from one node to another.
 //!
 //! The managers store a [`Move`] and advance its phase. Each of its two nodes receives it in a [`MoveAssignment`] and
-//! answers with a [`MoveReport`]. internals/moves.md describes the protocol.
+//! answers with a [`MoveReport`]. docs/internals/moves.md describes the protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! A problem of the swarm, and its stored record.
 //!
-//! internals/problems.md describes how problems are found and announced.
+//! docs/internals/problems.md describes how problems are found and announced.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The managers' record of a slot's backups and standby copy. internals/backups.md describes the protocol.
+//! The managers' record of a slot's backups and standby copy. docs/internals/backups.md describes the protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! The managers' records of where local volumes are, and the nodes' reports of the volumes that they have.
 //!
-//! internals/volume-records.md describes when records are created, changed and dropped.
+//! docs/internals/volume-records.md describes when records are created, changed and dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -44,8 +44,7 @@ fn relative_links(text: &str) -> Vec<&str> {
 fn named_pages(text: &str) -> Vec<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"/.#-_".contains(letter));
     let paths = words.map(|word| word.trim_matches(['.', '/']));
-    let is_in_manual = |path: &&str| path.starts_with("docs/") || path.starts_with("internals/");
-    paths.filter(is_in_manual).filter(|path| path.contains(".md") && *path != NOT_A_PAGE).collect()
+    paths.filter(|path| path.starts_with("docs/") && path.contains(".md") && *path != NOT_A_PAGE).collect()
 }
 
 /// The anchor that GitHub generates for each heading.
@@ -103,13 +102,17 @@ fn pages_named_in_source_files_exist() {
 
 #[test]
 fn each_index_links_to_all_of_its_pages() {
-    for section in ["docs", "internals"] {
+    for section in ["docs", "docs/internals"] {
         let directory = root().join(section);
         let index = fs::read_to_string(directory.join("README.md")).unwrap();
         let links = relative_links(&index);
         for page in files(&directory, &["md"]) {
             let page = page.strip_prefix(&directory).unwrap().to_str().unwrap();
-            assert!(page == "README.md" || links.contains(&page), "{section}/README.md does not link to {page}");
+            let has_own_index = page.starts_with("internals/") && page != "internals/README.md";
+            assert!(
+                page == "README.md" || has_own_index || links.contains(&page),
+                "{section}/README.md does not link to {page}"
+            );
         }
     }
 }
@@ -119,8 +122,8 @@ fn broken_links_are_detected() {
     let text = "# A `b`, c\n[`x`](a.md#b) `[y](code)` [z](https://example.com)\n```\n# comment\n[w](fenced)\n```\n";
     assert_eq!(relative_links(text), ["a.md#b"]);
     assert_eq!(anchors(text), ["a-b-c"]);
-    let source = r#"See docs/README.md#start. include_str!("../../internals/moves.md"), docs/images, mydocs/b.md"#;
-    assert_eq!(named_pages(source), ["docs/README.md#start", "internals/moves.md"]);
+    let source = r#"See docs/README.md#start. include_str!("../../docs/internals/moves.md"), docs/images, mydocs/b.md"#;
+    assert_eq!(named_pages(source), ["docs/README.md#start", "docs/internals/moves.md"]);
     let readme = root().join("README.md");
     assert!(resolves(&readme, "#shoal") && resolves(&readme, "LICENSE"));
     assert!(!resolves(&readme, "#no-such-heading") && !resolves(&readme, "no-such-page.md"));

@@ -20,7 +20,7 @@ async fn a_node_shares_a_source_port_between_all_nodes_with_ebpf() {
     check_shared_source_port(Mechanism::Ebpf, orders).await;
 }
 
-/// Three at once are a known limit where br_netfilter is on: see `internals/data-path.md`.
+/// Three at once are a known limit where br_netfilter is on: see `docs/internals/data-path.md`.
 #[tokio::test]
 async fn a_node_shares_a_source_port_between_two_nodes_with_nftables() {
     check_shared_source_port(Mechanism::Nftables, [[0, 1], [0, 2], [1, 0], [1, 2], [2, 0], [2, 1]]).await;
