@@ -36,7 +36,7 @@ if [ ${#directories[@]} = 0 ]; then
     compression=9
     for target in {x86_64,aarch64}-unknown-linux-gnu; do
         # RHEL 9 has the oldest glibc of the distributions whose kernel is new enough.
-        CARGO_PROFILE_RELEASE_STRIP=symbols deploy/cross.sh build "$target.2.34" --profile "$profile"
+        SHOAL_LINK_ORDER=1 CARGO_PROFILE_RELEASE_STRIP=symbols deploy/cross.sh build "$target.2.34" --profile "$profile"
         directories+=("${CARGO_TARGET_DIR:-target}/$target/${profile/#%dev/debug}")
     done
 fi

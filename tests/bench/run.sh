@@ -35,6 +35,8 @@
 #   dashboard                      shoal ui with 1,000 simulated workers and 10,000 tasks
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+# The figures are those of the packaged programs.
+export SHOAL_LINK_ORDER=1
 case "${1:-}" in
 decisions)
     exec cargo run --release --locked -p shoal-manager-core --example decisions -- "${@:2}"
