@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use serde_json::{Value, json};
 use shoal_api::types::{
     ContainerSpec, Mount, MountType, NetworkResource, OneOffSpec, ReleaseRequest, ReplicatedService, ServiceMode,
     ServiceSpec,
@@ -119,40 +120,90 @@ struct Settings {
     mounts: BTreeSet<String>,
     files: BTreeSet<String>,
     networks: BTreeSet<String>,
-    others: String,
+    others: Value,
 }
 
 impl Settings {
     fn of(spec: &ServiceSpec, known: &[NetworkResource]) -> Self {
-        let container = container(spec).cloned().unwrap_or_default();
-        let describe = |mount: &Mount| {
-            let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
-            format!("{:?} {} {subpath} {} {}", mount.kind, mount.source, mount.target, mount.read_only)
-        };
-        let is_anonymous = |mount: &Mount| {
-            stands_for_anonymous(mount) || (mount.kind == Some(MountType::Volume) && mount.source.is_empty())
-        };
-        let secrets = container.secrets.iter().map(|it| (&it.secret_name, it.file.as_ref().map(|file| &file.name)));
-        let configs = container.configs.iter().map(|it| (&it.config_name, it.file.as_ref().map(|file| &file.name)));
+        // Every field is named, so that a new one does not compile until it is compared or listed here as irrelevant.
+        let ContainerSpec {
+            // The task has its own.
+            image: _,
+            command: _,
+            args: _,
+            env: _,
+            dir: _,
+            user: _,
+            tty: _,
+            open_stdin: _,
+            // They do not affect the command.
+            healthcheck: _,
+            isolation: _,
+            stop_grace_period: _,
+            mut labels,
+            hostname,
+            groups,
+            privileges,
+            init,
+            stop_signal,
+            read_only,
+            mounts,
+            hosts,
+            dns_config,
+            secrets,
+            configs,
+            sysctls,
+            capability_add,
+            capability_drop,
+            ulimits,
+            oom_score_adj,
+        } = container(spec).cloned().unwrap_or_default();
+        labels.retain(|key, _| key.starts_with(PREFIX) && !key.starts_with("shoal.compose."));
+        let secrets = secrets.iter().map(|it| (&it.secret_name, it.file.as_ref().map(|file| &file.name)));
+        let configs = configs.iter().map(|it| (&it.config_name, it.file.as_ref().map(|file| &file.name)));
         // The swarm has a network's ID in place of its name.
         let find_network = |target: &String| known.iter().find(|it| it.id == *target || it.name == *target);
         let networks = &spec.task_template.networks;
-        let is_setting = |key: &&String| key.starts_with(PREFIX) && !key.starts_with("shoal.compose.");
-        let labels: Vec<_> = container.labels.iter().filter(|(key, _)| is_setting(key)).collect();
-        let ContainerSpec {
-            hosts, read_only, capability_add, capability_drop, sysctls, hostname, groups, ulimits, ..
-        } = &container;
+        let limits = spec.task_template.resources.clone().unwrap_or_default().limits;
         Self {
-            mounts: container.mounts.iter().filter(|mount| !is_anonymous(mount)).map(describe).collect(),
+            mounts: describe_mounts(&mounts, read_only),
             files: secrets.chain(configs).map(|file| format!("{file:?}")).collect(),
             networks: networks.iter().filter_map(|it| find_network(&it.target)).map(|it| it.name.clone()).collect(),
-            others: format!(
-                "{} {labels:?} {hosts:?} {read_only} {capability_add:?} {capability_drop:?} {sysctls:?} {hostname} \
-                 {groups:?} {ulimits:?}",
-                networks.len()
-            ),
+            others: json!([
+                networks.len(),
+                labels,
+                hostname,
+                groups,
+                privileges.unwrap_or_default(),
+                init.unwrap_or_default(),
+                stop_signal,
+                read_only,
+                hosts,
+                dns_config.unwrap_or_default(),
+                sysctls,
+                capability_add,
+                capability_drop,
+                ulimits,
+                oom_score_adj,
+                limits.unwrap_or_default(),
+            ]),
         }
     }
+}
+
+/// A task gets new anonymous volumes, so one matters only if it hides a part of another mount, or makes a path writable.
+fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<String> {
+    let mut described = BTreeSet::new();
+    for mount in mounts {
+        let target = normalize(Path::new(&mount.target));
+        if !is_anonymous(mount) {
+            let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+            described.insert(format!("{:?} {} {subpath} {target:?} {}", mount.kind, mount.source, mount.read_only));
+        } else if has_read_only_root || mounts.iter().any(|outer| !is_anonymous(outer) && is_below(mount, outer)) {
+            described.insert(format!("anonymous {target:?}"));
+        }
+    }
+    described
 }
 
 fn differences(deployed: Option<&ContainerSpec>, wanted: ContainerSpec) -> OneOffSpec {
@@ -171,8 +222,17 @@ fn stands_for_anonymous(mount: &Mount) -> bool {
     volume_label(mount, ANONYMOUS).is_some()
 }
 
+fn is_anonymous(mount: &Mount) -> bool {
+    stands_for_anonymous(mount) || (mount.kind == Some(MountType::Volume) && mount.source.is_empty())
+}
+
 fn has_same_target(one: &Mount, other: &Mount) -> bool {
     normalize(Path::new(&one.target)) == normalize(Path::new(&other.target))
+}
+
+fn is_below(inner: &Mount, outer: &Mount) -> bool {
+    !has_same_target(inner, outer)
+        && normalize(Path::new(&inner.target)).starts_with(normalize(Path::new(&outer.target)))
 }
 
 /// Refuses a run whose dependency is left as it is deployed, but writes to other data than the files name.
@@ -182,23 +242,52 @@ pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &
         let name = &service.spec.name;
         let is_left = input.intent.one_off.is_some() && input.is_selected(name) && keeps_definition(input, name);
         let Some(deployed) = input.swarm.deployed(name).filter(|_| is_left) else { continue };
-        for used in mounts(deployed).filter(|mount| !mount.read_only && !mount.source.is_empty()) {
-            let Some(named) = mounts(&service.spec).find(|named| has_same_target(named, used)) else { continue };
-            if !names_same_data(named, used, uses, decisions) {
-                refusals.push(Refusal::new(
-                    format!("service {} has other data at {} than these files name", service.key, used.target),
-                    "run `shoal compose up --detach` with the same files first, or use another --project-name",
-                ));
-            }
+        if let Some(target) = target_with_other_data(&service.spec, deployed, uses, decisions) {
+            refusals.push(Refusal::new(
+                format!("service {} has other data at {target} than these files name", service.key),
+                "run `shoal compose up --detach` with the same files first, or use another --project-name",
+            ));
         }
     }
     refusals
 }
 
+/// Returns a target at which the deployed service writes to data that the files do not name there.
+fn target_with_other_data<'a>(
+    written: &'a ServiceSpec,
+    deployed: &'a ServiceSpec,
+    uses: &Uses<'_>,
+    decisions: &Decisions,
+) -> Option<&'a str> {
+    for used in mounts(deployed).filter(|mount| !mount.read_only && !mount.source.is_empty()) {
+        let is_named = match mounts(written).find(|named| has_same_target(named, used)) {
+            Some(named) => names_same_data(named, used, uses, decisions),
+            // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
+            None => {
+                let is_part_of_bind = mounts(written).any(|outer| is_bind(outer) && is_below(used, outer));
+                let is_declared = volume_label(used, STACK_LABEL).is_some() && !is_copy(used, decisions);
+                stands_for_anonymous(used) || (is_part_of_bind && !is_declared)
+            }
+        };
+        if !is_named {
+            return Some(&used.target);
+        }
+        let is_new = |named: &&Mount| !mounts(deployed).any(|other| has_same_target(named, other));
+        let mut hiding = mounts(written).filter(|named| !named.read_only && is_below(named, used)).filter(is_new);
+        if let Some(named) = hiding.next() {
+            return Some(&named.target);
+        }
+    }
+    None
+}
+
+fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {
+    decisions.values().any(|storage| matches!(storage, Storage::Copy(volume) if volume.name == mount.source))
+}
+
 fn names_same_data(named: &Mount, used: &Mount, uses: &Uses<'_>, decisions: &Decisions) -> bool {
     if !is_bind(named) {
-        let is_anonymous = named.kind == Some(MountType::Volume) && named.source.is_empty();
-        return named.source == used.source || (is_anonymous && stands_for_anonymous(used));
+        return named.source == used.source || (is_anonymous(named) && stands_for_anonymous(used));
     }
     match uses.path_of(named).and_then(|path| decisions.get_key_value(path)) {
         Some((path, Storage::Copy(volume))) => volume.name == used.source && volume.mounted_path(used) == *path,

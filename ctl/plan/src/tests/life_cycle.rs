@@ -309,6 +309,9 @@ fn a_run_uses_the_deployed_service_only_if_it_has_the_mounts_of_the_files() {
         (deployed.replace("A=1", "A=2"), "shop_app true"),
         (deployed.replace("A=1", "B=1"), "shop_app-run-0 false"),
         (deployed.replace("named", "scratch"), "shop_app-run-0 false"),
+        (deployed.replace("/cache", "/cache, /other"), "shop_app true"),
+        (deployed.replace("/cache", "/cache, /n/uploads"), "shop_app-run-0 false"),
+        (deployed.replace("user: app", "user: app, init: true"), "shop_app-run-0 false"),
         (deployed.replace("./conf:/c:ro", "./data:/c"), "shop_app-run-0 false"),
     ] {
         let mut world = World::elsewhere();
@@ -316,6 +319,13 @@ fn a_run_uses_the_deployed_service_only_if_it_has_the_mounts_of_the_files() {
         world.disk.version += 1;
         assert_eq!(run(&mut world, &services), expected, "{services}");
     }
+}
+
+#[test]
+fn a_run_does_not_keep_an_anonymous_volume_that_the_files_no_longer_have() {
+    let mut world = World::elsewhere();
+    world.up("app: {volumes: [./data:/app, /app/modules]}");
+    assert_eq!(run(&mut world, "app: {volumes: [./data:/app]}"), "shop_app-run-0 false");
 }
 
 #[test]
@@ -328,7 +338,10 @@ fn a_run_does_not_reach_other_data_through_a_dependency() {
     assert_eq!(run(&mut world, services), "shop_app false");
     assert_eq!(*world.spec("db"), deployed);
     let test = services.replace("named", "scratch");
-    assert_eq!(run(&mut world, &test), "service db has other data at /n than these files name");
+    for (volumes, target) in [("scratch:/n", "/n"), ("", "/n"), ("named:/n, /n/rows", "/n/rows")] {
+        let refusal = format!("service db has other data at {target} than these files name");
+        assert_eq!(run(&mut world, &services.replace("named:/n", volumes)), refusal);
+    }
 
     let mut world = World::elsewhere();
     world.up(services);
