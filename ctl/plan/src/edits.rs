@@ -21,6 +21,9 @@ use crate::refusal::Refusal;
 use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
 use crate::transfers::CopyUpdate;
 
+const OWNER_EXECUTES: u32 = 0o100;
+const ALL_EXECUTE: u32 = 0o111;
+
 /// A file, directory or symlink of the checkout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalFile {
@@ -200,7 +203,7 @@ impl<'a> Comparison<'a> {
 
     fn is_same(&self, file: &LocalFile, version: &Version) -> bool {
         // Checkouts differ in their umasks, and version control knows only whether a file is executable.
-        let compared = if version.checkout == self.update.checkout { 0o7777 } else { 0o100 };
+        let compared = if version.checkout == self.update.checkout { 0o7777 } else { OWNER_EXECUTES };
         let has_same_mode = file.state.mode & compared == version.state.mode & compared;
         file.state.has_same_content(&version.state) && (has_same_mode || file.state.kind == FileKind::Symlink)
     }
@@ -268,11 +271,8 @@ impl<'a> Comparison<'a> {
 
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
         let mut new = self.with_owner(path, &file.state, found);
-        // A mode that a service has set stays, as PostgreSQL needs for its directory.
-        if let Some(found) = found.filter(|found| found.kind == new.kind)
-            && self.base(path).is_none_or(|base| base.state.mode != found.mode)
-        {
-            new.mode = found.mode;
+        if let Some(found) = found.filter(|found| found.kind == new.kind) {
+            new.mode = self.merge_modes(path, file.state.mode, found.mode);
         }
         if found.is_none_or(|found| !found.has_same_content(&new) || found.mode != new.mode) {
             outcome.edits.push(self.edit(path, found, new.clone()));
@@ -283,6 +283,21 @@ impl<'a> Comparison<'a> {
             None => known.sent = Some(self.version(file)),
         }
         known.supersede(&new);
+    }
+
+    /// Applies the bits that the user has changed to the copy's mode. The others stay as a service has set them, as
+    /// PostgreSQL needs for its directory.
+    fn merge_modes(&self, path: &str, local: u32, in_copy: u32) -> u32 {
+        let Some(base) = self.base(path).filter(|base| **base != Version::unknown()) else { return in_copy };
+        if base.state.mode == in_copy {
+            return local;
+        }
+        let mut changed = base.state.mode ^ local;
+        if base.checkout != self.update.checkout {
+            // The rest may only be another umask.
+            changed &= if changed & OWNER_EXECUTES == 0 { 0 } else { ALL_EXECUTE };
+        }
+        (in_copy & !changed) | (local & changed)
     }
 
     /// A service often takes over its files when it starts, and must still be able to write to them after an edit. A fetch

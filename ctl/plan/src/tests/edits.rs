@@ -327,6 +327,22 @@ fn a_replacement_makes_the_copy_equal_to_the_checkout() {
 }
 
 #[test]
+fn a_changed_mode_is_sent_although_the_copy_has_another_umask() {
+    let with_mode = |mode| {
+        let mut local = local(&files("a=1"));
+        local.get_mut("files/data/a").unwrap().state.mode = mode;
+        local
+    };
+    let mut copy = Copy::filled_with("a=1");
+    copy.use_checkout("second");
+    copy.send(&with_mode(0o664)).unwrap();
+    for (local, expected) in [(0o775, 0o755), (0o600, 0o600)] {
+        let edits = copy.compare(&with_mode(local)).send(&states(&copy.files)).unwrap().edits;
+        assert_eq!(edits[0].new.as_ref().unwrap().mode, expected);
+    }
+}
+
+#[test]
 fn an_edit_keeps_the_owner_and_the_mode_that_a_service_has_set() {
     let mut copy = Copy::filled_with("a=1");
     copy.update.paths.insert("/p/shop/data/a".into(), MountedPath::default());
