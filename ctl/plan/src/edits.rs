@@ -208,22 +208,24 @@ impl<'a> Comparison<'a> {
         file.state.has_same_content(&version.state) && (has_same_mode || file.state.kind == FileKind::Symlink)
     }
 
-    /// Records that this checkout has the file as it was sent, so that its deletion here counts.
+    /// Records that this checkout has the file as it was sent or fetched, so that its deletion here counts.
     fn note_presence(&self, path: &str, record: &mut SentRecord) {
-        let sent = record.files.get_mut(path).and_then(|known| known.sent.as_mut());
-        if let Some((sent, file)) = sent.zip(self.local.get(path))
-            && self.is_same(file, sent)
-        {
+        let Some((known, file)) = record.files.get_mut(path).zip(self.local.get(path)) else { return };
+        if let Some(sent) = known.sent.as_mut().filter(|sent| self.is_same(file, sent)) {
             *sent = self.version(file);
+        } else if file.state.kind != FileKind::Directory && !self.has_own_version(path) {
+            known.also_in = Some(self.update.checkout.clone());
         }
     }
 
     /// Returns whether the user may expect a missing file to be gone from the copy too.
     fn may_expect_deletion(&self, path: &str) -> bool {
-        let Some(FileRecord { sent, own }) = self.record.files.get(path) else { return false };
+        let Some(FileRecord { sent, own, also_in }) = self.record.files.get(path) else { return false };
+        let checkout = &self.update.checkout;
         let is_file = |version: &Version| *version != Version::unknown() && version.state.kind != FileKind::Directory;
-        match own.get(&self.update.checkout) {
+        match own.get(checkout) {
             Some(fetched) => fetched.as_ref().is_some_and(is_file) && self.has_mounted_path_above(path),
+            None if also_in.as_ref() == Some(checkout) => self.has_mounted_path_above(path),
             None => own.is_empty() && sent.as_ref().is_some_and(is_file),
         }
     }

@@ -58,6 +58,9 @@ pub struct FileRecord {
     /// By checkout: the version that it fetched or restored, with its later edits. `None` if it fetched a deletion.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub own: BTreeMap<String, Option<Version>>,
+    /// The last checkout that has had one of those versions without fetching it, as through version control.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub also_in: Option<String>,
 }
 
 impl FileRecord {
@@ -113,7 +116,7 @@ impl SentRecord {
     }
 
     pub(crate) fn drop_empty_files(&mut self) {
-        self.files.retain(|_, file| *file != FileRecord::default());
+        self.files.retain(|_, file| file.sent.is_some() || !file.own.is_empty());
     }
 
     /// Returns the state of a local file that still has a recorded stamp.

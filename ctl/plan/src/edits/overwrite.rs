@@ -68,6 +68,7 @@ impl Comparison<'_> {
         for (path, known) in outcome.record.files.iter_mut() {
             if self.covers(path) && !self.local.contains_key(path) {
                 known.sent = None;
+                known.also_in = None;
                 known.own.remove(checkout);
             }
         }
@@ -178,6 +179,9 @@ impl Comparison<'_> {
         }
         for (path, known) in record.files.iter_mut() {
             let is_gone = self.covers(path) && !remote.contains_key(path) && !now.contains_key(path);
+            if is_gone {
+                known.also_in = None;
+            }
             // The record keeps the sent version, so that other checkouts do not send it again.
             if is_gone && known.sent.is_some() {
                 known.own.insert(checkout.clone(), None);

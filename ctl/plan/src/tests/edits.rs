@@ -327,6 +327,20 @@ fn a_replacement_makes_the_copy_equal_to_the_checkout() {
 }
 
 #[test]
+fn deleting_a_file_that_another_checkout_has_brought_causes_a_warning() {
+    let mut copy = Copy::filled_with("a=1");
+    copy.use_checkout("second");
+    copy.replace(&files("a=1 site=1"));
+    copy.use_checkout("first");
+    let kept = |copy: &Copy| copy.compare(&local(&files("a=1"))).send(&states(&copy.files)).unwrap().kept;
+    assert!(kept(&copy).is_empty());
+    copy.up(&files("a=1 site=1")).unwrap();
+    assert_eq!(kept(&copy), ["files/data/site"]);
+    copy.replace(&files("a=1"));
+    assert!(kept(&copy).is_empty());
+}
+
+#[test]
 fn a_changed_mode_is_sent_although_the_copy_has_another_umask() {
     let with_mode = |mode| {
         let mut local = local(&files("a=1"));
