@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_api::types::{Service, Task, TaskState};
+use shoal_api::types::{ContainerInspect, Service, Task, TaskState};
 use shoal_compose::Stack;
 use shoal_plan::Names;
 use shoal_syntax::label::POST_START;
@@ -12,7 +12,7 @@ use crate::follow::Follow;
 use crate::output::screen::{Line, Screen};
 use crate::service::{is_stopped, print_task_tail, slot_or_node};
 use crate::stack::containers::{
-    Container, Health, Snapshot, State, exit_code, exit_status, has_started, is_cron_job, stays_ended,
+    Container, Health, Snapshot, State, container_id, exit_code, exit_status, has_started, is_cron_job, stays_ended,
 };
 use crate::stack::members::stack_services;
 use crate::stack::order::{self, Condition};
@@ -25,6 +25,8 @@ pub(super) enum Goal {
     Healthy,
     /// It is healthy, or has exited with 0. A crash is a failure even if the container restarts.
     HealthyOrCompleted,
+    /// It has a health check, and has passed it. Any exit is a failure, even if the container restarts.
+    HealthyDependency,
     Completed,
 }
 
@@ -64,7 +66,7 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
         let service = Service { spec: written.spec.clone(), ..Service::default() };
         for (name, condition) in order::conditions(&stack.name, &service) {
             let goal = match condition {
-                Condition::Healthy => Goal::HealthyOrCompleted,
+                Condition::Healthy => Goal::HealthyDependency,
                 Condition::Completed => Goal::Completed,
             };
             if selected.contains(&name) && !written.optional_dependencies.contains(&name) {
@@ -129,22 +131,33 @@ pub(super) async fn until_reached(
 
 async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result<Verdict, Error> {
     let task = &container.task;
+    let may_complete = matches!(goal, Goal::HealthyOrCompleted | Goal::Completed);
+    let may_restart = matches!(goal, Goal::Healthy | Goal::Completed);
     Ok(match container.state {
         State::Created if is_stopped(&container.service.spec) => Verdict::Failed("is stopped".to_owned()),
-        State::Restarting if goal == Goal::HealthyOrCompleted => Verdict::Failed("has failed and restarts".to_owned()),
+        State::Restarting if !may_restart => Verdict::Failed("has failed and restarts".to_owned()),
         State::Created | State::Restarting | State::Unreachable => Verdict::Open,
         State::Running if goal == Goal::Completed => Verdict::Open,
         State::Running => match container.health() {
             Some(Health::Unhealthy) => Verdict::Failed("is unhealthy".to_owned()),
             Some(Health::Starting) => Verdict::Open,
+            None if goal == Goal::HealthyDependency && lacks_health_check(client, task).await => {
+                Verdict::Failed("has no healthcheck configured, which service_healthy needs".to_owned())
+            }
             Some(Health::Healthy) | None => Verdict::Met,
         },
-        State::Exited if goal != Goal::Healthy && task.status.state == TaskState::Complete => Verdict::Met,
+        State::Exited if may_complete && task.status.state == TaskState::Complete => Verdict::Met,
         State::Exited if !stays_ended(client, container.service, task).await? => Verdict::Open,
-        State::Exited if goal != Goal::Healthy && exit_status(task) == 0 => Verdict::Met,
+        State::Exited if may_complete && exit_status(task) == 0 => Verdict::Met,
         State::Exited if has_started(task) => Verdict::Failed(format!("exited ({})", exit_code(task))),
         State::Exited => Verdict::Failed(format!("did not start: {}", task.status.err)),
     })
+}
+
+/// Only the container shows whether its image has a check. One that cannot be inspected is assumed to have one.
+async fn lacks_health_check(client: &Client, task: &Task) -> bool {
+    let call = client.get(format!("/containers/{}/json", container_id(task)), "inspect the container");
+    call.fetch::<ContainerInspect>().await.is_ok_and(|container| container.state.health.is_none())
 }
 
 /// Waits until each service's slots have a task that has started, and that is not among the `earlier` ones.

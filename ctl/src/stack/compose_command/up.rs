@@ -194,8 +194,11 @@ pub(super) async fn up(
         }
         Then::Wait(goal) => {
             release(client, deploy, &selection, stop_seconds).await?;
-            wait::within(health_seconds, stack, readiness::until_ready(client, stack, &selection.selected, goal))
-                .await?;
+            let ready = async {
+                readiness::until_ready(client, stack, &selection.selected, goal).await?;
+                readiness::await_conditions(client, &selection.stack, &selection.selected).await
+            };
+            wait::within(health_seconds, stack, ready).await?;
         }
         Then::Attach => {
             let services = args.attach.services(&selection, !args.selection.services.is_empty(), project)?;

@@ -131,6 +131,36 @@ fn up_fails_for_a_migration_beside_a_running_app_and_for_a_missing_program() {
     }
 }
 
+const DEPENDENCY_FILE: &str = "
+services:
+  db:
+    image: IMAGE
+    init: true
+    deploy: {placement: {constraints: [node.role==worker]}}
+    KEYS
+  app:
+    image: IMAGE
+    init: true
+    command: [sleep, 1d]
+    depends_on: {db: {condition: service_healthy}}
+";
+
+#[test]
+fn a_dependency_that_exits_or_has_no_health_check_is_not_healthy() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    let file = DEPENDENCY_FILE.replace("IMAGE", &registry.push_shell("shell", "1"));
+    for (keys, reason) in [
+        ("command: [sleep, 1d]", "has no healthcheck configured"),
+        ("command: [sleep, '1']\n    healthcheck: {test: 'false', interval: 1h}", "exited (0)"),
+    ] {
+        project.write("compose.yaml", &file.replace("KEYS", keys));
+        let failed = project.shoal("compose up -d");
+        assert!(failed.code == 1 && failed.err.contains(reason), "{keys}: {}", failed.err);
+    }
+}
+
 const HOOK_FILE: &str = "
 services:
   app:
