@@ -2,6 +2,7 @@
 //! is recorded in Docker's label, so both clients can manage the same stack.
 
 mod allow;
+mod builds;
 mod command;
 mod compose_command;
 mod containers;

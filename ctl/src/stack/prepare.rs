@@ -12,7 +12,7 @@ use super::images::{self, ImageFlags, ImageVolumes};
 use super::members::StackObjects;
 use super::release::revisions_path;
 use super::transfer::Sender;
-use super::{facts, networks, request, secrets, select};
+use super::{builds, facts, networks, request, secrets, select};
 use crate::error::Error;
 use crate::output::console::note;
 use crate::transport::Client;
@@ -137,7 +137,7 @@ impl Preparation<'_> {
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
         let Prepared { request, known, .. } = prepared;
-        let mut built = images::build(self.client, part, self.is_dry_run, self.quiet).await?;
+        let mut built = builds::build(self.client, part, self.is_dry_run, self.quiet).await?;
         self.images.pin_present(self.client, part, known, &mut built).await?;
         self.images.pin(self.client, request, known, built, with_volumes).await
     }

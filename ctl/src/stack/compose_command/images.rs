@@ -15,7 +15,7 @@ use crate::output::screen::Screen;
 use crate::service::with_tag;
 use crate::stack::images::{self, image};
 use crate::stack::project::ProjectFlags;
-use crate::stack::select;
+use crate::stack::{builds, select};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -107,7 +107,7 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     }
-    if images::build(client, &part, false, args.quiet).await?.is_empty() {
+    if builds::build(client, &part, false, args.quiet).await?.is_empty() {
         note("No service has a build key.");
     }
     if args.push {
