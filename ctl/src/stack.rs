@@ -15,6 +15,7 @@ mod facts;
 mod files;
 mod history;
 mod images;
+mod kept_images;
 mod list;
 mod load;
 mod managers;

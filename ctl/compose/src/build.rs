@@ -44,13 +44,18 @@ fn image_name(stack: &str, service: &str) -> String {
     format!("{stack}-{service}").to_lowercase()
 }
 
+/// Returns the keys of the services that have a `build`.
+pub(super) fn buildable_services(document: &mut Value) -> BTreeSet<String> {
+    services(document).filter(|(_, service)| !service["build"].is_null()).map(|(name, _)| name.clone()).collect()
+}
+
 /// For a command that builds nothing, gives each service without an `image` the one that an earlier build has left on
 /// the manager. Returns the keys of those services.
 pub(super) fn name_built_images(document: &mut Value, stack: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
     for (name, service) in services(document) {
-        if !service["build"].is_null() && service["image"].is_null() {
-            take(service, "build");
+        let build = take(service, "build");
+        if !build.is_null() && service["image"].is_null() {
             service["image"] = image_name(stack, name).into();
             named.insert(name.clone());
         }
@@ -129,6 +134,8 @@ mod tests {
             let service = stack.services.iter().find(|service| service.key == key).unwrap();
             assert_eq!(service.spec.task_template.container_spec.as_ref().unwrap().image, image);
             assert_eq!((service.pull, &service.build), (pull, &None));
+            assert!(service.is_buildable);
         }
+        assert!(stack.ignored.is_empty());
     }
 }

@@ -136,6 +136,8 @@ pub struct StackService {
     pub env_files: Vec<EnvFile>,
     pub pre_start: Vec<OneOffSpec>,
     pub build: Option<Build>,
+    /// It belongs to a project and has a `build` key, even if the command builds nothing.
+    pub is_buildable: bool,
     /// It is a job only because another service waits for it to complete.
     pub is_implied_job: bool,
     /// The full names of the dependencies that have `required: false`.
@@ -189,12 +191,16 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     if context.dialect != Dialect::Project {
         return convert(document, context, &BTreeSet::new());
     }
+    let buildable = build::buildable_services(&mut document);
     let built = if context.builds { BTreeSet::new() } else { build::name_built_images(&mut document, context.stack) };
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
     let mut stack = convert(document, context, &findings.without_restart)?;
-    for service in stack.services.iter_mut().filter(|service| built.contains(&service.key)) {
-        service.pull = Pull::Built;
+    for service in &mut stack.services {
+        service.is_buildable = buildable.contains(&service.key);
+        if built.contains(&service.key) {
+            service.pull = Pull::Built;
+        }
     }
     Ok(Stack { warnings: findings.warnings, ..stack })
 }

@@ -38,6 +38,8 @@ pub struct Intent {
     /// For `compose run`: the selected service that only lends its settings to a one-off task. See [`crate::one_off`].
     pub one_off: Option<String>,
     pub recreate: Recreate,
+    /// `--build`: also build the images that `shoal compose` would otherwise keep.
+    pub rebuilds: bool,
     /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
     pub renewed: Names,
     /// `--scale`: the number of replicas, by a service's full name.

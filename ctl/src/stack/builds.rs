@@ -1,28 +1,23 @@
 //! Builds a stack's images on the manager, in the order in which they need each other.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use sha2::{Digest, Sha256};
-use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
-use shoal_compose::{Build, IMAGE_LABEL, Pull, Stack, StackService, service_name};
-use shoal_syntax::label::PRE_START;
+use shoal_api::types::ImageInspect;
+use shoal_compose::{Build, Stack, service_name};
 
 use super::images::{Pin, Pins, image};
-use super::members::StackObjects;
 use super::request::{read_data, with_values};
 use crate::error::Error;
 use crate::image::build_for_stack;
 use crate::input;
-use crate::limits::{CONCURRENT_LOOKUPS_MAX, FAILURE_LOG_LINES, SPEC_BYTES_MAX};
+use crate::limits::{FAILURE_LOG_LINES, SPEC_BYTES_MAX};
 use crate::output::console::{is_terminal, note, print_line};
 use crate::output::screen::{Line, Screen};
-use crate::service::{RegistryFlags, look_up_image, with_tag};
-use crate::transport::{Client, registry_auth};
+use crate::service::with_tag;
+use crate::transport::Client;
 
 /// One build, for all the services that describe it in the same way.
 struct Job {

@@ -1,25 +1,20 @@
 //! Pins every image of a stack's release to a digest.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
-use shoal_compose::{Build, IMAGE_LABEL, Pull, Stack, StackService, service_name};
+use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService};
+use shoal_plan::Names;
 use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
-use super::request::{read_data, with_values};
 use crate::error::Error;
-use crate::image::build_for_stack;
-use crate::input;
-use crate::limits::{CONCURRENT_LOOKUPS_MAX, FAILURE_LOG_LINES, SPEC_BYTES_MAX};
-use crate::output::console::{is_terminal, note, print_line};
-use crate::output::screen::{Line, Screen};
+use crate::limits::CONCURRENT_LOOKUPS_MAX;
+use crate::output::console::note;
 use crate::service::{RegistryFlags, look_up_image, with_tag};
 use crate::transport::{Client, registry_auth};
 
@@ -99,13 +94,20 @@ fn volume_paths(image: &ImageInspect) -> Vec<String> {
 }
 
 impl ImageFlags {
-    /// Looks each image up once, unless it is among the `pins` of those that were built.
+    /// Returns whether the command asks for the registries' images, whatever the manager has.
+    pub(super) fn must_pull(&self) -> bool {
+        self.pull == Some(Pull::Always)
+    }
+
+    /// Looks each image up once, unless it is among the `pins` of those that were built. The `kept` services keep their
+    /// deployed images.
     pub(super) async fn pin(
         &self,
         client: &Client,
         request: &mut ReleaseRequest,
         known: &StackObjects,
         mut pins: Pins,
+        kept: &Names,
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
         let unchanged = |spec: &ServiceSpec| {
@@ -113,7 +115,8 @@ impl ImageFlags {
         };
         let built: BTreeSet<String> = pins.keys().cloned().collect();
         let is_resolved = |spec: &ServiceSpec| {
-            self.resolve_image == Resolve::Always || unchanged(spec).is_none() || built.contains(&with_tag(image(spec)))
+            let may_have_changed = unchanged(spec).is_none() || built.contains(&with_tag(image(spec)));
+            !kept.contains(&spec.name) && (self.resolve_image == Resolve::Always || may_have_changed)
         };
         let of_services = request.services.iter().filter(|it| is_resolved(&it.spec)).map(|it| image(&it.spec));
         let of_steps = request.services.iter().flat_map(|it| &it.pre_start).map(|step| step.image.as_str());

@@ -8,11 +8,11 @@ use shoal_plan::{
 };
 
 use super::disk::LocalDisk;
-use super::images::{self, ImageFlags, ImageVolumes};
+use super::images::{ImageFlags, ImageVolumes, Pins};
 use super::members::StackObjects;
 use super::release::revisions_path;
 use super::transfer::Sender;
-use super::{builds, facts, networks, request, secrets, select};
+use super::{builds, facts, kept_images, networks, request, secrets, select};
 use crate::error::Error;
 use crate::output::console::note;
 use crate::transport::Client;
@@ -54,7 +54,7 @@ impl Preparation<'_> {
         let orphans = known.orphans(&request).map(|service| service.spec.name.clone()).collect();
         let mut prepared = Prepared { request, known, swarm: None, orphans };
         if stack.dialect != Dialect::Project {
-            self.complete_without_plan(&part, &mut prepared).await?;
+            self.complete_without_plan(&stack, &part, &mut prepared).await?;
             return Ok(prepared);
         }
         let (swarm, _) = facts::gather(client, &stack, intent, prepared.known.services.clone()).await?;
@@ -65,7 +65,7 @@ impl Preparation<'_> {
             prepared.swarm = Some(swarm);
         } else {
             check_old_swarm(&stack, &swarm)?.iter().for_each(|warning| note(warning));
-            self.complete_without_plan(&part, &mut prepared).await?;
+            self.complete_without_plan(&stack, &part, &mut prepared).await?;
         }
         Ok(prepared)
     }
@@ -88,7 +88,7 @@ impl Preparation<'_> {
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));
         secrets::check_unchanged(client, &stack.name, &prepared.request, &protected_secrets(input, self.prune)).await?;
-        let volumes = self.pin_images(part, prepared, true).await?;
+        let volumes = self.pin_images(stack, part, prepared, true).await?;
         if intent.meaning == Meaning::Compose && intent.one_off.is_none() && !is_dry_run {
             self.images.check_replacements(client, &prepared.request, &prepared.known).await?;
         }
@@ -114,8 +114,8 @@ impl Preparation<'_> {
     }
 
     /// `stack deploy` and an old swarm get the mounts as they are written.
-    async fn complete_without_plan(self, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
-        self.pin_images(part, prepared, false).await?;
+    async fn complete_without_plan(self, stack: &Stack, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
+        self.pin_images(stack, part, prepared, false).await?;
         let Prepared { request, known, .. } = prepared;
         for spec in request.services.iter_mut().map(|service| &mut service.spec) {
             forbid_creation(spec);
@@ -130,16 +130,30 @@ impl Preparation<'_> {
         Ok(())
     }
 
+    /// Builds the images of `part`, which has the selected services of `stack`, and pins them all.
     async fn pin_images(
         self,
+        stack: &Stack,
         part: &Stack,
         prepared: &mut Prepared,
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
+        let Self { client, intent, .. } = self;
         let Prepared { request, known, .. } = prepared;
-        let mut built = builds::build(self.client, part, self.is_dry_run, self.quiet).await?;
-        self.images.pin_present(self.client, part, known, &mut built).await?;
-        self.images.pin(self.client, request, known, built, with_volumes).await
+        let is_compose = intent.meaning == Meaning::Compose;
+        let mut part = part.clone();
+        let kept = kept_images::keep_dependencies(&mut part, intent, known);
+        let mut pins = Pins::new();
+        if is_compose && !intent.rebuilds {
+            pins = kept_images::keep_built_with_arguments(client, &mut part).await?;
+        }
+        pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
+        part.services.retain(|service| !kept.contains(&service.spec.name));
+        if is_compose && !self.images.must_pull() {
+            kept_images::pin_unpushed(client, stack, &part, &mut pins).await?;
+        }
+        self.images.pin_present(client, &part, known, &mut pins).await?;
+        self.images.pin(client, request, known, pins, &kept, with_volumes).await
     }
 }
 

@@ -35,9 +35,9 @@ pub(super) struct SelectionFlags {
     /// Build nothing: use each service's image key, or the image of its last build
     #[arg(long)]
     no_build: bool,
-    /// Build the images; this is the default
-    #[arg(long = "build")]
-    _build: bool,
+    /// Build the images; this is the default, except for those that `shoal compose build --build-arg` has made
+    #[arg(long)]
+    build: bool,
     /// Print no progress of pulls; this is the default
     #[arg(long = "quiet-pull", hide = true)]
     _quiet_pull: bool,
@@ -83,6 +83,7 @@ impl SelectionFlags {
             deploy.intent.recreate = Recreate::Forced(named.clone());
         }
         deploy.intent.selected = Some(selected.clone());
+        deploy.intent.rebuilds = self.build;
         deploy.intent.uses_checkout = self.use_checkout;
         Ok(Selection { stack, named, selected })
     }

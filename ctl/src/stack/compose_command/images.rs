@@ -13,14 +13,14 @@ use crate::image::{pull_image, push_image};
 use crate::output::console::note;
 use crate::output::screen::Screen;
 use crate::service::with_tag;
-use crate::stack::images::{self, image};
+use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;
-use crate::stack::{builds, select};
+use crate::stack::{builds, kept_images, select};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct BuildArgs {
-    /// Set build-time variables; `up` builds again without them
+    /// Set build-time variables; `up` and `run` then keep the image, unless they get --build
     #[arg(long, value_name = "list", value_parser = variable)]
     build_arg: Vec<String>,
     /// Do not use the cache
@@ -101,7 +101,11 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
         select::add_dependencies(&stack, &mut names);
     }
     let mut part = select::part(&stack, &names);
-    for build in part.services.iter_mut().filter_map(|service| service.build.as_mut()) {
+    for service in &mut part.services {
+        let Some(build) = &mut service.build else { continue };
+        if !args.build_arg.is_empty() {
+            build.labels.push(kept_images::arguments_label(&stack.name));
+        }
         build.args.extend_from_slice(&args.build_arg);
         build.ssh.extend_from_slice(&args.ssh);
         build.no_cache |= args.no_cache;

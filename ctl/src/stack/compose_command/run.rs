@@ -33,9 +33,9 @@ pub(super) struct RunArgs {
     command: CommandFlags,
     #[command(flatten)]
     images: ImageFlags,
-    /// Build the image first; this is the default
-    #[arg(long = "build")]
-    _build: bool,
+    /// Build the images of deployed dependencies too; the service's own is built anyway
+    #[arg(long)]
+    build: bool,
     /// Do not start the service's dependencies
     #[arg(long)]
     no_deps: bool,
@@ -88,6 +88,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         meaning: Meaning::Compose,
         selected: Some(selected.clone()),
         one_off: Some(template.clone()),
+        rebuilds: args.build,
         uses_checkout: args.use_checkout,
         ..Intent::default()
     };

@@ -161,6 +161,37 @@ fn a_dependency_that_exits_or_has_no_health_check_is_not_healthy() {
     }
 }
 
+const BUILD_FILE: &str = "
+services:
+  web: {build: ., image: NAME, init: true, command: [sleep, 1d]}
+  tool: {image: NAME, profiles: [tools], depends_on: [web]}
+";
+
+#[test]
+fn a_built_image_stays_where_compose_would_keep_it() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    let base = registry.push_shell("shell", "1");
+    project.write("compose.yaml", &BUILD_FILE.replace("NAME", &base.replace("shell", "app")));
+    let write_version = |version: &str| project.write("Dockerfile", &format!("FROM {base}\nARG A={version}\nENV A=$A"));
+    let version_after = |command: &str| {
+        project.shell(&format!("{command} >/dev/null && shoal compose exec web sh -c 'echo $A'")).ok().to_owned()
+    };
+    write_version("pushed");
+    project.shoal("compose build --push").ok();
+    write_version("built");
+    assert_eq!(version_after("shoal compose build >/dev/null && shoal compose up -d --no-build"), "built");
+
+    write_version("unfinished");
+    assert_eq!(project.shoal("compose run tool sh -c 'echo $A'").ok(), "built");
+    assert_eq!(version_after("true"), "built");
+
+    project.shoal("compose build --build-arg A=given").ok();
+    assert_eq!(version_after("shoal compose up -d"), "given");
+    assert_eq!(version_after("shoal compose up -d --build"), "unfinished");
+}
+
 const HOOK_FILE: &str = "
 services:
   app:
