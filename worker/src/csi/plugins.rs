@@ -116,12 +116,8 @@ impl CsiPlugins {
                 VolumeOutcome::Created(VolumeInfo {
                     handle: created.volume_id,
                     capacity_bytes: created.capacity_bytes,
-                    context: created.volume_context.into(),
-                    topologies: created
-                        .accessible_topology
-                        .into_iter()
-                        .map(|topology| topology.segments.into())
-                        .collect(),
+                    context: created.volume_context,
+                    topologies: created.accessible_topology.into_iter().map(|topology| topology.segments).collect(),
                 })
             }
             VolumeOperation::Publish { node, .. } if !attaches => {
@@ -133,11 +129,11 @@ impl CsiPlugins {
                     node_id,
                     volume_capability: Some(capability(&volume.spec.access)),
                     secrets,
-                    volume_context: volume.info.context.clone().into(),
+                    volume_context: volume.info.context.clone(),
                 };
                 let published =
                     plugin.call("ControllerPublishVolume", client.controller_publish_volume(request)).await?;
-                VolumeOutcome::Published { node, context: published.publish_context.into() }
+                VolumeOutcome::Published { node, context: published.publish_context }
             }
             VolumeOperation::Unpublish { node, handle: node_id } => {
                 if attaches {
@@ -181,7 +177,7 @@ impl CsiPlugins {
         Ok(CsiNode {
             handle: info.node_id,
             volumes_max: u64::try_from(info.max_volumes_per_node).unwrap_or_default(),
-            topology: info.accessible_topology.unwrap_or_default().segments.into(),
+            topology: info.accessible_topology.unwrap_or_default().segments,
         })
     }
 
@@ -194,11 +190,11 @@ impl CsiPlugins {
         let (mut client, stages) = plugin.node_client().await?;
         let staging = csi::NodeStageVolumeRequest {
             volume_id: volume.info.handle.clone(),
-            publish_context: publication.context.clone().into(),
+            publish_context: publication.context.clone(),
             staging_target_path: if stages { path_string(&at.staged) } else { String::new() },
             volume_capability: Some(capability(&volume.spec.access)),
             secrets: secrets(volume),
-            volume_context: volume.info.context.clone().into(),
+            volume_context: volume.info.context.clone(),
         };
         if stages {
             plugin.call("NodeStageVolume", client.node_stage_volume(staging.clone())).await?;
@@ -286,7 +282,7 @@ impl Plugin<'_> {
 fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
     let spec = &volume.spec;
     let topologies =
-        |all: &[Topology]| all.iter().map(|topology| csi::Topology { segments: topology.clone().into() }).collect();
+        |all: &[Topology]| all.iter().map(|topology| csi::Topology { segments: topology.clone() }).collect();
     let requirement =
         csi::TopologyRequirement { requisite: topologies(&spec.requisite), preferred: topologies(&spec.preferred) };
     let range = csi::CapacityRange { required_bytes: spec.required_bytes, limit_bytes: spec.limit_bytes };
@@ -297,7 +293,7 @@ fn request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
         accessibility_requirements: Some(requirement)
             .filter(|requirement| *requirement != csi::TopologyRequirement::default()),
         volume_capabilities: vec![capability(&spec.access)],
-        parameters: spec.options.clone().into(),
+        parameters: spec.options.clone(),
         secrets: secrets(volume),
     }
 }

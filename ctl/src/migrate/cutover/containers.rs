@@ -55,7 +55,7 @@ pub(super) async fn create(
         let mut on_host = inventory.host(&member.host).into_iter().flat_map(|host| &host.containers);
         missing.extend(on_host.find(|container| container.id == member.id).map(|container| (member, container)));
     }
-    missing.sort_by(|(_, one), (_, other)| one.created.cmp(&other.created));
+    missing.sort_by_key(|(_, one)| one.created);
     for (member, container) in missing {
         let call = fleet.host(&member.host)?.shoal()?.post("/containers/create", "create a container in Shoal");
         call.query("name", &member.name).json(&translator.container(container)).done().await?;
@@ -115,7 +115,7 @@ fn condition<'a>(member: &'a ContainerMember, on: &'a ContainerMember) -> Option
 
 /// Puts each container after those that it depends on, and otherwise in the order of creation.
 fn start_order(mut waiting: Vec<&ContainerMember>) -> Vec<&ContainerMember> {
-    waiting.sort_by(|one, other| one.container.created.cmp(&other.container.created));
+    waiting.sort_by_key(|one| one.container.created);
     let mut order = Vec::new();
     while !waiting.is_empty() {
         let next = waiting.iter().position(|member| waiting.iter().all(|other| condition(member, other).is_none()));

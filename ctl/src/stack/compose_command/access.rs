@@ -147,7 +147,7 @@ async fn replica_logs(
     let snapshot = Snapshot::fetch(client, stack).await?;
     let mut tasks: Vec<_> = snapshot.tasks_of(service).filter(|task| snapshot.index(service, task) == index).collect();
     tasks.retain(|task| !container_id(task).is_empty());
-    tasks.sort_by(|left, right| left.created_at.cmp(&right.created_at));
+    tasks.sort_by_key(|left| left.created_at);
     let Some(newest) = tasks.last() else {
         let message = format!("service {} has no container with the index {index}", args.services[0]);
         return Err(Error::usage(message, "`shoal compose ps --all` lists the replicas"));

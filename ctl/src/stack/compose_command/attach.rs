@@ -276,7 +276,7 @@ impl<'a> Session<'a> {
                 }
             }
         }
-        ended.sort_by(|(_, left), (_, right)| left.status.timestamp.cmp(&right.status.timestamp));
+        ended.sort_by_key(|(_, left)| left.status.timestamp);
         for (service, task) in ended {
             self.settled.insert(task.id.clone());
             self.report_exit(service, snapshot, task).await?;

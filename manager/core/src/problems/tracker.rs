@@ -2,6 +2,7 @@
 //!
 //! A cause is written before its effects. A new leader starts from the open records, as if their conditions still held.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -240,7 +241,7 @@ pub(super) fn record(
 /// Deletes the ended records that are too old or too many. The limit is doubled for undelivered ones.
 pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
     let mut ended: Vec<_> = tables.problem_records().filter_map(|record| Some((record.end?.at, record))).collect();
-    ended.sort_by(|left, right| right.0.cmp(&left.0));
+    ended.sort_by_key(|(at, _)| Reverse(*at));
     let mut releases = 0;
     let mut others = 0;
     let mut steps = Vec::new();

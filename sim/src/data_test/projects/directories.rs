@@ -4,6 +4,7 @@
 //! reader that was released while the directory had a writer. The swarm checks that a volume has the same data on
 //! whichever node a task finds it.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -130,11 +131,11 @@ impl Directories {
     fn record_writes(&mut self, swarm: &Swarm, task: &Task<'_>) {
         let Some(release) = self.definition(task).map(|definition| definition.release) else { return };
         for view in task.views.iter().filter(|view| view.is_writable) {
-            if !self.data.contains_key(&view.directory) {
+            if let Entry::Vacant(entry) = self.data.entry(view.directory) {
                 let place = view.place.clone();
                 let data = Data { place, host: task.host, first_writer: task.id, release, since: swarm.world.now() };
                 println!("{}: {} first writes to {}: {data:?}", swarm.case, task.service, view.directory);
-                self.data.insert(view.directory, data);
+                entry.insert(data);
             }
         }
     }

@@ -72,7 +72,7 @@ impl Options {
         }
         options.request.dockerfile_name = "Dockerfile".to_owned();
         options.request.allow_host_network = solve.entitlements.iter().any(|name| name == "network.host");
-        let mut frontend_options = BTreeMap::from(solve.frontend_options);
+        let mut frontend_options = solve.frontend_options;
         check_frontend(&solve.frontend, &mut frontend_options)?;
         // The map is sorted, so `memory` is set before `memswap`, which depends on it.
         for (key, value) in frontend_options {
@@ -309,15 +309,11 @@ mod tests {
     }
 
     fn plugin(kind: &str, options: &str) -> Plugin {
-        Plugin { kind: kind.to_owned(), options: pairs(options).into() }
+        Plugin { kind: kind.to_owned(), options: pairs(options) }
     }
 
     fn solve(options: &str) -> SolveRequest {
-        SolveRequest {
-            frontend: "dockerfile.v0".into(),
-            frontend_options: pairs(options).into(),
-            ..SolveRequest::default()
-        }
+        SolveRequest { frontend: "dockerfile.v0".into(), frontend_options: pairs(options), ..SolveRequest::default() }
     }
 
     #[test]
