@@ -12,14 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
+use shoal_values::refusal::Refusal;
+
+use crate::directory::Directory;
+use crate::limits::{FILES_NAMED_MAX, ORIGINS_MAX};
+use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
+use crate::transfers::CopyUpdate;
 
 pub use self::inference::infer_record;
 pub use self::overwrite::{Fetch, parts_of};
-use crate::directory::Directory;
-use crate::limits::{FILES_NAMED_MAX, ORIGINS_MAX};
-use crate::refusal::Refusal;
-use crate::sent_record::{FileRecord, RECORD_PATH, SentRecord, Version};
-use crate::transfers::CopyUpdate;
 
 const OWNER_EXECUTES: u32 = 0o100;
 const ALL_EXECUTE: u32 = 0o111;

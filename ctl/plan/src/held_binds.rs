@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
 use shoal_syntax::label::HOME_PATHS_ON;
+use shoal_values::refusal::Refusal;
 
 use crate::directory::{Directory, normalize};
 use crate::facts::SwarmFacts;
@@ -176,4 +177,12 @@ fn last_node(tasks: &[Task], service: &str) -> Option<String> {
         task.service_id == service && has_container && task.status.state != TaskState::Rejected
     };
     tasks.iter().filter(has_run).max_by_key(|task| task.created_at).map(|task| task.node_id.clone())
+}
+
+/// Refuses a path with data that the client's node should have, and lacks.
+pub(crate) fn refuse_vanished(path: &Path) -> Refusal {
+    Refusal::new(
+        format!("the stack keeps data in {}, but this node does not have that path", path.display()),
+        "mount its disk or put it back; to start without the data, create it empty or add --use-checkout",
+    )
 }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use shoal_api::types::{NodeHostPaths, ServiceSpec};
 use shoal_syntax::label::HOST_PATHS;
+use shoal_values::refusal::Refusal;
 
 use crate::facts::{Disk, Found, Input};
-use crate::held_binds::HeldBinds;
+use crate::held_binds::{HeldBinds, refuse_vanished};
 use crate::intent::{Meaning, Names};
-use crate::refusal::Refusal;
 use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
 use crate::uses::Uses;
 
@@ -122,7 +122,7 @@ pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds)
     if client.is_none() || input.intent.uses_checkout {
         return Vec::new();
     }
-    paths.into_iter().filter(is_gone).map(|path| Refusal::vanished(path)).collect()
+    paths.into_iter().filter(is_gone).map(|path| refuse_vanished(path)).collect()
 }
 
 impl NewHostPath<'_> {

@@ -28,7 +28,6 @@ mod other_stacks;
 mod paths;
 mod plan;
 mod ports;
-mod refusal;
 mod secret_files;
 pub mod select;
 mod sent_label;
@@ -47,10 +46,10 @@ pub use old_swarm::{check_old_swarm, forbid_creation};
 pub use other_stacks::{OtherCopies, OtherCopy, UnreachableCopy};
 pub use plan::{Plan, Questions};
 pub use ports::describe_homes;
-pub use refusal::Refusal;
 pub use secret_files::{EditedSecret, SecretName, protected_secrets, unedited_secrets};
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
 pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};
+pub use shoal_values::refusal::Refusal;
 pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, TOP, Transfers};
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use shoal_api::types::{
 };
 use shoal_compose::{Dialect, Stack, StackService};
 use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
+use shoal_values::refusal::Refusal;
 
 use crate::anonymous;
 use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Names, Recreate};
-use crate::refusal::Refusal;
 use crate::spec::{container, container_mut, has_home, is_bind, source_path};
 
 impl Intent {

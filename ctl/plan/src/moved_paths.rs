@@ -5,10 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
+use shoal_values::refusal::Refusal;
+
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
 use crate::facts::{Found, Input};
-use crate::refusal::Refusal;
 use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use shoal_api::types::{MountType, ServiceSpec};
 use shoal_compose::{Stack, StackService};
 use shoal_syntax::label;
+use shoal_values::refusal::Refusal;
 
 use crate::facts::{HOMES_VERSION, SwarmFacts};
 use crate::mounts::set_creation;
-use crate::refusal::Refusal;
 use crate::spec::{binds, mounts, node_constraints};
 
 /// Returns the warnings to print.

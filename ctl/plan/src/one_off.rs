@@ -14,12 +14,12 @@ use shoal_api::types::{
 };
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL, Stack, variable_name};
 use shoal_syntax::label::{ANONYMOUS, DEPENDS_ON, HOME, PREFIX, STOPPED};
+use shoal_values::refusal::Refusal;
 
 use crate::directory::normalize;
 use crate::facts::{Input, SwarmFacts};
 use crate::life_cycle::{ContainerIdentity, keeps_definition};
 use crate::paths::{Decisions, Storage};
-use crate::refusal::Refusal;
 use crate::spec::{container, is_bind, mounts, source_path, volume_label};
 use crate::uses::Uses;
 

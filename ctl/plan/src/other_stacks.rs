@@ -5,10 +5,11 @@
 
 use std::path::Path;
 
+use shoal_values::refusal::Refusal;
+
 use crate::directory::{Directory, overlap};
 use crate::facts::Input;
 use crate::intent::Meaning;
-use crate::refusal::Refusal;
 use crate::sent_record::SentRecord;
 use crate::transfers::origin_below;
 

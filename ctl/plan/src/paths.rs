@@ -10,13 +10,14 @@ mod placement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use shoal_values::refusal::Refusal;
+
 use self::checkouts::Verdict;
 use self::placement::Placement;
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
 use crate::facts::{Found, Input};
 use crate::held_binds::{HeldBind, HeldBinds, Holder};
-use crate::refusal::Refusal;
 use crate::sent_paths::sent_paths;
 use crate::uses::Uses;
 

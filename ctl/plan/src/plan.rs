@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use shoal_api::types::{FileEdit, Mount, MountType, ReleaseRequest, ReleaseService, ServiceSpec};
 use shoal_compose::{STACK_LABEL, StackService};
 use shoal_syntax::label::STOPPED;
+use shoal_values::refusal::Refusal;
 
 use crate::copies::CopyVolume;
 use crate::directory::Directory;
@@ -19,7 +20,6 @@ use crate::mounts::Mounter;
 use crate::notes::{self, WARNING};
 use crate::other_stacks::{self, OtherCopies};
 use crate::paths::{self, BindReason, Decisions, Storage};
-use crate::refusal::Refusal;
 use crate::sent_paths::{self, Deployment, Refreshed, Unsent};
 use crate::spec::{mounts, volume_label};
 use crate::transfers::{Images, Transfers, is_needed, is_of_other_checkout};

@@ -4,9 +4,9 @@ use shoal_api::types::{Service, ServiceSpec};
 use shoal_compose::{Stack, StackService, service_name};
 use shoal_syntax::label::{self, DEPENDS_ON, Value};
 use shoal_syntax::namespaces::Namespaces;
+use shoal_values::refusal::Refusal;
 
 pub use crate::intent::Names;
-use crate::refusal::Refusal;
 
 /// Returns the name that a service has in the files.
 pub fn key<'a>(stack: &str, name: &'a str) -> &'a str {

@@ -9,5 +9,6 @@ pub mod host_access;
 pub mod host_entry;
 pub mod publish;
 pub mod quantity;
+pub mod refusal;
 pub mod shell_split;
 pub mod ulimit;

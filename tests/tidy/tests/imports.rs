@@ -81,7 +81,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl/values", &["shoal-api", "shoal-syntax"]),
     ("ctl/compose", &["shoal-api", "shoal-syntax", "shoal-values"]),
-    ("ctl/plan", &["shoal-api", "shoal-compose", "shoal-syntax"]),
+    ("ctl/plan", &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"]),
     ("ctl", &["shoal-plan", "shoal-compose", "shoal-values", "shoal-api", "shoal-template", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),

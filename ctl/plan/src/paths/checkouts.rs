@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use shoal_syntax::label::{SNAPSHOT_BINDS, STANDBY};
+use shoal_values::refusal::Refusal;
 
 use crate::facts::{Found, Input};
-use crate::held_binds::Holder;
+use crate::held_binds::{Holder, refuse_vanished};
 use crate::intent::Meaning;
-use crate::refusal::Refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -28,11 +28,7 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
     if is_same_directory(input, path, holder) {
         // A new directory below one that has data may well be missing.
         let had_data = holder.bind.path.starts_with(&holder.place);
-        return if had_data && here == Found::Nothing {
-            Err(Refusal::vanished(path))
-        } else {
-            Ok(Verdict::ThisCheckout)
-        };
+        return if had_data && here == Found::Nothing { Err(refuse_vanished(path)) } else { Ok(Verdict::ThisCheckout) };
     }
     // A fresh checkout for each deploy lacks the data, and `shoal up` has always left it where it is.
     if here.is_lacking() && input.intent.meaning == Meaning::Swarm {
@@ -40,7 +36,7 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
     }
     match input.disk.find(&holder.place) {
         Found::Nothing if here == Found::Nothing && holder.bind.path.starts_with(&holder.place) => {
-            Err(Refusal::vanished(&holder.place))
+            Err(refuse_vanished(&holder.place))
         }
         // The project was moved, or has stored nothing yet.
         Found::Nothing | Found::EmptyDirectory => Ok(Verdict::ThisCheckout),
