@@ -7,6 +7,7 @@ mod mention_tests;
 mod reference;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::alert::AlertCommand;
@@ -15,9 +16,9 @@ use crate::backup::BackupCommand;
 use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
 use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::error::{EXIT_SUCCESS, EXIT_USAGE, Error};
 use crate::explain::{ExplainArgs, explain};
-use crate::hosts;
+use crate::failure::exit_code_of_run;
 use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
 use crate::login::{LoginArgs, LogoutArgs, login, logout};
 use crate::migrate::MigrateCommand;
@@ -41,6 +42,7 @@ use crate::ui::{UiArgs, ui};
 use crate::usage::{docker_error, unknown_command};
 use crate::user::{UserCommand, whoami};
 use crate::volume::VolumeCommand;
+use crate::{escape, hosts};
 use generate::{CompletionArgs, ManArgs};
 
 /// A client for shoald and any other daemon that implements the Docker Engine API
@@ -211,7 +213,7 @@ impl Arguments {
         }
     }
 
-    /// Parses the process's arguments. Exits the process after printing help or the version.
+    /// Parses the process's arguments. Exits the process after printing help, the version or an error in clap's words.
     pub(crate) fn read() -> Result<Self, Error> {
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(std::env::args_os());
@@ -221,9 +223,15 @@ impl Arguments {
             }
             definition.build();
             let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into()).collect();
-            docker_error(&error, &definition, &words).unwrap_or(Error::Arguments(error))
+            docker_error(&error, &definition, &words).unwrap_or_else(|| exit_with(&error))
         })
     }
+}
+
+fn exit_with(error: &clap::Error) -> ! {
+    eprint!("{}", escape::text(&error.to_string()));
+    let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+    std::process::exit(if is_help { EXIT_SUCCESS } else { EXIT_USAGE }.into())
 }
 
 impl Command {
@@ -254,7 +262,13 @@ impl Command {
             },
             Err(error) => Err(error),
         };
-        outcome.map_err(|error| if is_run { Error::Run(Box::new(error)) } else { error })
+        match outcome {
+            Err(error) if is_run => {
+                eprint!("{}", error.report());
+                Ok(exit_code_of_run(&error))
+            }
+            outcome => outcome,
+        }
     }
 
     async fn run_with(self, client: &Client) -> Result<u8, Error> {

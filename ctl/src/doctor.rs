@@ -7,6 +7,7 @@ use serde_json::Value;
 use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
 
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, reason};
+use crate::failure::CommandError;
 use crate::limits::DOCTOR_PING_TIMEOUT;
 use crate::output::console::{note, print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
@@ -48,7 +49,7 @@ async fn connect(endpoint: Endpoint) -> Result<Option<Client>, Error> {
 
 fn check_without_daemon() -> Result<Value, Error> {
     let program = shoald::program()?;
-    let failed = |reason| Error::Doctor { program: program.clone(), reason };
+    let failed = |reason| Error::from(CommandError::Doctor { program: program.clone(), reason });
     let output = Command::new(&program).arg("doctor").output().map_err(|error| failed(reason(&error)))?;
     // The exit status does not tell a failed check from a failure to check.
     serde_json::from_slice(&output.stdout).map_err(|_| match String::from_utf8_lossy(&output.stderr).trim() {

@@ -1,28 +1,21 @@
-//! The CLI's errors and exit codes. An error report shows what failed, the chain of causes, and a `hint:` with the next
+//! The client's errors and exit codes. A report shows what failed, the chain of causes, and a `hint:` with the next
 //! command to run.
 //!
-//! Every part of the CLI returns `Error`. No other module prints errors or chooses their exit codes. The errors that
-//! `Error` wraps are defined in its submodules, so that it imports none of the modules that return it.
+//! Every part of the client returns [`Error`]. One that only a single command has travels as a [`Diagnosis`].
 
 pub(crate) mod daemon_text;
-mod flag;
-mod template;
 mod transport;
 
 use std::error::Error as _;
-use std::fmt::Write;
+use std::fmt::{self, Write};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::error::ErrorKind;
 use shoal_syntax::reason::ErrorCode;
+use shoal_values::refusal::Refusal;
 
 use crate::escape;
 use daemon_text::{command_code, image_hint, swarm_hint};
-pub(crate) use flag::{FlagError, PairError, SubnetError};
-pub(crate) use shoal_compose::StackError;
-use shoal_plan::Refusal;
-pub(crate) use template::TemplateError;
 pub(crate) use transport::{AddressOrigin, FrameError, HostError};
 
 /// The command succeeded.
@@ -44,15 +37,11 @@ pub(crate) const EXIT_NOT_FOUND: u8 = 127;
 /// Interrupted by Ctrl-C.
 pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
-/// All CLI errors, by cause.
+/// The errors that any command can have, by cause.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{message}")]
-    InvalidFlag { message: String, hint: String },
-    #[error("{message}")]
     Usage { message: String, hint: String },
-    #[error(transparent)]
-    Arguments(clap::Error),
     #[error("invalid daemon address {value:?}")]
     Host { value: String, origin: AddressOrigin, source: HostError },
     #[error("failed to connect to {host}")]
@@ -91,40 +80,10 @@ pub(crate) enum Error {
     Request { action: &'static str, source: hyper::http::Error },
     #[error("failed to {action}: {message}")]
     Stream { action: &'static str, message: String },
-    #[error(transparent)]
-    Flag(#[from] FlagError),
-    #[error("template parsing error")]
-    Template(#[from] TemplateError),
-    #[error("Error parsing format: template parsing error")]
-    Format(#[source] TemplateError),
     #[error("open {path}")]
     ReadFile { path: PathBuf, source: io::Error },
-    #[error("invalid env file ({path})")]
-    EnvironmentFile { path: PathBuf, line: usize, source: PairError },
-    #[error("error reading from {origin}")]
-    Content { origin: String, source: Box<Error> },
-    #[error("Error reading content from {path:?}")]
-    ConfigContent { path: PathBuf, source: Box<Error> },
-    #[error("data is empty")]
-    NoContent,
     #[error("failed to write {}", .path.display())]
     WriteFile { path: PathBuf, source: io::Error },
-    #[error("failed to read the service spec in {path}")]
-    Spec { path: PathBuf, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("failed to read the stack file {path}")]
-    Stack { path: PathBuf, source: StackError },
-    #[error("failed to encode the stack as YAML")]
-    Yaml { source: Box<dyn std::error::Error + Send + Sync> },
-    #[error(
-        "network {name:?} is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed"
-    )]
-    ExternalNetwork { name: String },
-    #[error("failed to run {}", .program.display())]
-    Simulator { program: PathBuf, source: io::Error },
-    #[error("failed to check the host with {}: {reason}", .program.display())]
-    Doctor { program: PathBuf, reason: String },
-    #[error("failed to simulate the stack: {message}")]
-    Simulation { message: String },
     #[error("failed to write the output")]
     Output { source: io::Error },
     #[error("standard output was closed")]
@@ -141,34 +100,8 @@ pub(crate) enum Error {
     Reference { kind: &'static str, name: String },
     #[error("{message}")]
     Task { message: String, hint: String },
-    #[error("{event}")]
-    Forward { event: String, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("nothing found in stack: {name}")]
-    EmptyStack { name: String },
-    #[error("swarm is not locked")]
-    NotLocked,
-    #[error("This node is not part of a swarm")]
-    NoSwarm,
-    #[error("no unlock key is set: the swarm is not locked")]
-    NoUnlockKey,
-    #[error("cannot rotate because autolock is not turned on")]
-    NotAutolocked,
-    #[error("no passphrase was given")]
-    NoPassphrase,
-    #[error("this node is not in a swarm: there is nothing to recover")]
-    NothingToRecover,
-    #[error("service {service} {operation} paused: {message}")]
-    Paused { service: String, operation: &'static str, message: String },
-    #[error("service {service} did not converge: {reason}")]
-    NotConverged { service: String, reason: String },
-    #[error("service {service} did not converge: {reason}")]
-    TasksExited { service: String, reason: String, remedy: String },
-    #[error("service {service} did not converge: it was rolled back ({message})")]
-    RolledBack { service: String, message: String, had_canary: bool },
     #[error("node {node} cannot be drained: {reason}")]
     NotDrained { node: String, reason: String, is_kept_by_volume: bool },
-    #[error("node {node} was not removed")]
-    RemovalDeclined { node: String },
     #[error("stopped watching; {0}")]
     Interrupted(Operation),
     #[error("failed to move {subject} to {target}: {reason}")]
@@ -180,12 +113,30 @@ pub(crate) enum Error {
     Activity { message: String },
     #[error("failed to {action}")]
     Local { action: String, source: io::Error },
-    #[error("failed to build the image: {message}")]
-    Build { message: String, code: u8 },
     #[error(transparent)]
-    Run(Box<Error>),
+    Command(Diagnosis),
     #[error("{} of the objects failed", .0.len())]
     Several(Vec<Error>),
+}
+
+/// An error of a type that only its command knows.
+#[derive(Debug)]
+pub(crate) struct Diagnosis {
+    pub(crate) error: Box<dyn std::error::Error + Send + Sync>,
+    pub(crate) hint: Option<String>,
+    pub(crate) exit_code: u8,
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.error.fmt(out)
+    }
+}
+
+impl std::error::Error for Diagnosis {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.error.source()
+    }
 }
 
 /// An operation that continues after Ctrl-C has stopped the wait for it.
@@ -234,6 +185,7 @@ impl Error {
         }
     }
 
+    /// Returns an error that the user can correct by following `hint`.
     pub(crate) fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::Usage { message: message.into(), hint: hint.into() }
     }
@@ -241,6 +193,12 @@ impl Error {
     /// Returns a function that describes an I/O error as a failure to `verb` the local file at `path`.
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
         move |source| Self::Local { action: format!("{verb} {}", path.display()), source }
+    }
+
+    /// Returns a command's own error, if this is one of that type.
+    pub(crate) fn downcast_ref<T: std::error::Error + 'static>(&self) -> Option<&T> {
+        let Self::Command(diagnosis) = self else { return None };
+        diagnosis.error.downcast_ref()
     }
 
     /// Replaces the daemon's 404 message with the one that Docker's client prints for some commands.
@@ -273,28 +231,13 @@ impl Error {
     /// Returns the exit code, which identifies the kind of failure for scripts.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Arguments(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => EXIT_SUCCESS,
-            Self::Arguments(_) | Self::InvalidFlag { .. } => EXIT_USAGE,
-            // For `plan` and `simulate`, exit code 1 is a result, so usage errors need another code.
-            Self::Flag(
-                FlagError::ServiceWithoutImage
-                | FlagError::MoreManagers { .. }
-                | FlagError::NoneLeft { .. }
-                | FlagError::MoreLabels { .. },
-            ) => EXIT_USAGE,
-            Self::Format(_) => EXIT_FORMAT,
+            Self::Command(error) => error.exit_code,
             Self::Interrupted(_) => EXIT_INTERRUPTED,
             // `shoal ps | head` is not a failure.
             Self::OutputClosed => EXIT_SUCCESS,
             Self::Api { action: EXEC, message, .. } | Self::Stream { action: EXEC, message } => {
                 command_code(message).unwrap_or(EXIT_FAILED)
             }
-            Self::Build { code, .. } => *code,
-            Self::Run(error) => match &**error {
-                Self::Api { action: START, message, .. } => command_code(message).unwrap_or(EXIT_USAGE),
-                Self::OutputClosed | Self::Flag(FlagError::InputNoTerminal) => error.exit_code(),
-                _ => EXIT_USAGE,
-            },
             _ => EXIT_FAILED,
         }
     }
@@ -303,8 +246,6 @@ impl Error {
     pub(crate) fn report(&self) -> String {
         match self {
             Self::OutputClosed => return String::new(),
-            Self::Arguments(problem) => return escape::text(&problem.to_string()),
-            Self::Run(error) => return error.report(),
             Self::Several(errors) => return errors.iter().map(Self::report).collect(),
             Self::Interrupted(Operation::Service { service }) => {
                 let service = escape::line(service);
@@ -354,50 +295,20 @@ impl Error {
             }
             Self::Api { action, status, code, message } => return api_hint(action, *status, *code, message),
             Self::Stream { message, .. } => return image_hint(message),
-            Self::InvalidFlag { hint, .. } | Self::Usage { hint, .. } | Self::Task { hint, .. } => hint.clone(),
-            Self::EnvironmentFile { line, .. } => format!("write line {line} as NAME=VALUE, or start it with #"),
-            Self::EmptyStack { .. } => "`shoal stack ls` lists the existing ones".into(),
-            Self::Template(_) | Self::Format(_) => "`--format json` prints every field".into(),
-            Self::Paused { service, .. } => format!(
-                "find the cause with `shoal service ps --no-trunc {service}`, then run `shoal service update` with a corrected spec, or `shoal service rollback {service}`"
-            ),
-            Self::NotConverged { service, .. } => format!(
-                "it keeps trying in the background: `shoal service ps --no-trunc {service}` shows its tasks, and `shoal service logs {service}` shows their output"
-            ),
-            Self::TasksExited { remedy, .. } => remedy.clone(),
+            Self::Usage { hint, .. } | Self::Task { hint, .. } => hint.clone(),
             Self::NotDrained { node, is_kept_by_volume: true, .. } => format!(
                 "while the node is up, move its tasks with their data: `shoal node update --availability drain --move-volumes {node}`"
             ),
             Self::NotDrained { .. } => {
                 "free up capacity for its tasks on other nodes (see `shoal explain SERVICE`), or stop the node and accept that they are down until it returns".into()
             }
-            Self::RolledBack { service, had_canary: true, .. } => format!(
-                "it is running its previous spec: `shoal service logs --since 1h {service}` includes the canary's output"
-            ),
-            Self::RolledBack { service, .. } => format!(
-                "it is running its previous spec: `shoal service ps --no-trunc {service}` shows why the new tasks failed"
-            ),
             Self::MoveStuck { id, .. } => format!(
                 "the move continues: fix the cause, or return to the source's copy with `shoal move cancel --force {id}`"
             ),
             Self::Interrupted(Operation::Move) => "`shoal move ls` shows its progress, and `shoal move cancel ID` cancels it".into(),
             Self::Interrupted(Operation::Activity) => "`shoal backup status` shows it, and `shoal backup cancel SERVICE` cancels it".into(),
-            Self::ExternalNetwork { name } => format!("create it with `shoal network create {name}`"),
-            Self::Simulator { .. } => "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into(),
-            Self::Doctor { .. } => "install the same release of shoald in the same directory as shoal, or on the PATH".into(),
-            Self::Simulation { message } if daemon_text::is_unknown_flag(message) => {
-                "shoald is older than shoal: install the same release of both".into()
-            }
-            Self::NoUnlockKey => "autolock is off, so managers start without a key".into(),
-            Self::NotAutolocked => "`shoal swarm update --autolock=true` enables autolock and prints the unlock key".into(),
-            Self::NoPassphrase => {
-                "provide it on standard input, use --passphrase-file, or pass --unencrypted".into()
-            }
-            Self::NothingToRecover => {
-                "`shoal swarm init` creates a new swarm; check that shoald's --data-root is correct".into()
-            }
             Self::NotFound { kind, .. } | Self::Reference { kind, .. } => return list_command_for(kind).map(|list| format!("`{list}` lists the existing ones")),
-            Self::Flag(error) => return error.hint(),
+            Self::Command(error) => return error.hint.clone(),
             _ => return None,
         })
     }
@@ -466,7 +377,3 @@ fn list_command_for(kind: &str) -> Option<&'static str> {
         _ => return None,
     })
 }
-
-#[cfg(test)]
-#[path = "error/tests.rs"]
-mod tests;

@@ -14,6 +14,7 @@ mod dry_run;
 mod error;
 mod escape;
 mod explain;
+mod failure;
 mod flags;
 mod follow;
 mod hosts;

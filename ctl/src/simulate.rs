@@ -12,7 +12,8 @@ use shoal_api::types::{
 };
 use shoal_compose::{Dialect, StackService};
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use crate::failure::FlagError;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
 use crate::limits::SIMULATED_NODES_MAX;

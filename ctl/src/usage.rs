@@ -10,6 +10,7 @@ use shoal_api::types::invalid_enum_message;
 use shoal_syntax::human::counted;
 
 use crate::error::Error;
+use crate::failure::CommandError;
 
 /// Returns Docker's error for the command line `words`, or `None` if Docker has no equivalent and clap's error should
 /// be used.
@@ -22,7 +23,7 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
     let path = command.get_bin_name()?;
     let similar = context(ContextKind::SuggestedArg) + &similar_commands(error);
     let hint = usage_hint(path, &similar);
-    let invalid_flag = |message| Error::InvalidFlag { message, hint: hint.clone() };
+    let invalid_flag = |message| Error::from(CommandError::InvalidFlag { message, hint: hint.clone() });
     let usage_error = |message| Error::Usage { message, hint: hint.clone() };
     Some(match error.kind() {
         ErrorKind::InvalidSubcommand => unknown_command(command, &unknown, &similar),
@@ -44,10 +45,10 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
         ErrorKind::UnknownArgument if invalid_arg.starts_with('-') && invalid_arg != "-" => {
             let kind = if invalid_arg.starts_with("--") { "flag" } else { "shorthand flag" };
             let plugin = if command.get_name() == "build" { ", and run `docker buildx build`" } else { "" };
-            Error::InvalidFlag {
+            Error::from(CommandError::InvalidFlag {
                 message: format!("unknown {kind}: {}", describe_flag(&invalid_arg)),
                 hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}{plugin}"),
-            }
+            })
         }
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument | ErrorKind::TooFewValues
             if !invalid_arg.starts_with("--") =>

@@ -6,7 +6,8 @@ use clap::Args;
 use shoal_api::types::{ExecCreateRequest, ExecInspect, ExecStartRequest, IdResponse};
 
 use super::streams::Streams;
-use crate::error::{EXEC, EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXEC, EXIT_SUCCESS, Error};
+use crate::failure::FlagError;
 use crate::flags::pair::{environment, variable};
 use crate::terminal::{size, stdin_is_terminal};
 use crate::transport::Client;

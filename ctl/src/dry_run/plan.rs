@@ -9,8 +9,9 @@ use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
 use shoal_syntax::human::counted;
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, FlagError, daemon_text};
+use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, daemon_text};
 use crate::explain::task_text;
+use crate::failure::{CommandError, FlagError};
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::{print, print_formatted};
@@ -94,7 +95,7 @@ impl PlanArgs {
 
 fn read_spec(path: &Path) -> Result<ServiceSpec, Error> {
     let text = input::read_text(path, SPEC_BYTES_MAX)?;
-    parse_spec(text.as_bytes()).map_err(|source| Error::Spec { path: path.to_owned(), source })
+    parse_spec(text.as_bytes()).map_err(|source| Error::from(CommandError::Spec { path: path.to_owned(), source }))
 }
 
 /// Parses a bare service spec, or the spec in the output of `service inspect`.

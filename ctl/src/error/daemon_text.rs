@@ -70,7 +70,7 @@ pub(crate) fn is_empty_plan(message: &str) -> bool {
 }
 
 /// Recognizes the usage error of an older `shoald`.
-pub(super) fn is_unknown_flag(message: &str) -> bool {
+pub(crate) fn is_unknown_flag(message: &str) -> bool {
     message.contains("unexpected argument")
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn as_planned(action: &str) -> String {
 }
 
 /// Returns the shell's exit code for a command that could not be executed.
-pub(super) fn command_code(message: &str) -> Option<u8> {
+pub(crate) fn command_code(message: &str) -> Option<u8> {
     if message.contains("permission denied") || message.contains("is a directory") {
         Some(EXIT_NOT_EXECUTABLE)
     } else if message.contains("executable file not found") || message.contains("no such file or directory") {

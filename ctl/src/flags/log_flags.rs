@@ -6,7 +6,7 @@ use shoal_api::GREP_HEADER;
 use time::OffsetDateTime;
 
 use super::timestamp::unix_timestamp;
-use crate::error::FlagError;
+use crate::failure::FlagError;
 use crate::transport::call::Call;
 
 #[derive(Args, Clone, Debug)]

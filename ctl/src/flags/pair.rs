@@ -5,12 +5,13 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::str::FromStr;
 
-pub(crate) use shoal_compose::variable_name;
-
-use crate::error::{Error, PairError};
+use crate::error::Error;
+use crate::failure::{CommandError, PairError};
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::transport::Filters;
+
+pub(crate) use shoal_compose::variable_name;
 
 /// One `key=value`. The value is empty if there is no `=`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +131,7 @@ fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<S
             name.contains(char::is_whitespace).then(|| PairError::Blank(name.to_owned()))
         };
         if let Some(source) = error {
-            return Err(Error::EnvironmentFile { path: path.to_owned(), line: index + 1, source });
+            return Err(CommandError::EnvironmentFile { path: path.to_owned(), line: index + 1, source }.into());
         }
         variables.extend(if line.contains('=') { Some(line.to_owned()) } else { complete(line) });
     }

@@ -8,7 +8,7 @@ use shoal_api::types::IpamConfig;
 
 use super::network_address::cidr;
 use super::pair::{Pair, to_map};
-use crate::error::SubnetError;
+use crate::failure::SubnetError;
 
 #[derive(Args, Debug)]
 pub(crate) struct SubnetFlags {

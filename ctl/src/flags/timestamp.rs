@@ -7,7 +7,7 @@ use time::macros::format_description;
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
 
 use super::duration::Nanoseconds;
-use crate::error::FlagError;
+use crate::failure::FlagError;
 
 /// Converts a flag value to the Unix timestamp string that the API expects.
 pub(crate) fn unix_timestamp(flag: &'static str, text: &str, now: OffsetDateTime) -> Result<String, FlagError> {

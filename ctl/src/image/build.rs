@@ -20,17 +20,17 @@ use super::progress::{failure, show};
 use super::publish;
 use crate::archive::upload;
 use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
-use crate::escape;
+use crate::failure::CommandError;
 use crate::flags::csv::{CsvError, fields, invalid_value, key_value, required};
 use crate::flags::host_entry::HostEntry;
 use crate::flags::pair::{Pair, label, to_map, variable, with_inherited_value};
-use crate::input;
 use crate::limits::BUILD_SECRETS_BYTES_MAX;
 use crate::output::console::{print_bytes, print_error_bytes, print_line};
 use crate::output::screen::Screen;
 use crate::transport::call::Call;
 use crate::transport::stream::JsonStream;
 use crate::transport::{Client, registry_auth};
+use crate::{escape, input};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct BuildArgs {
@@ -182,7 +182,7 @@ pub(crate) async fn build_for_stack(
     let mut id = None;
     while let Some(message) = stream.next::<ProgressMessage>().await? {
         if let Some(text) = failure(&message) {
-            return Err(Error::Build { message: format!("{}: {text}", tags[0]), code: EXIT_FAILED });
+            return Err(CommandError::Build { message: format!("{}: {text}", tags[0]), code: EXIT_FAILED }.into());
         }
         id = image_id(&message).or(id);
         plain(&message.stream).lines().filter(|line| !line.trim().is_empty()).try_for_each(&mut *show)?;
@@ -248,7 +248,11 @@ async fn follow(mut stream: JsonStream, quiet: bool) -> Result<String, Error> {
         }
         if let Some(text) = failure(&message) {
             let code = message.error_detail.and_then(|detail| u8::try_from(detail.code).ok());
-            return Err(Error::Build { message: text, code: code.filter(|code| *code != 0).unwrap_or(EXIT_FAILED) });
+            return Err(CommandError::Build {
+                message: text,
+                code: code.filter(|code| *code != 0).unwrap_or(EXIT_FAILED),
+            }
+            .into());
         }
         id = image_id(&message).or(id);
         if !quiet {

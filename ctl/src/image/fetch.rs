@@ -12,7 +12,8 @@ use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use super::progress::show_progress;
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::FlagError;
 use crate::output::console::{is_terminal, print_line};
 use crate::output::screen::Screen;
 use crate::service::with_tag;

@@ -3,7 +3,8 @@
 use clap::{ArgAction, Args};
 use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
 
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::FlagError;
 use crate::flags::pair::{Filter, Pair, label, to_filters, to_map};
 use crate::flags::subnets::SubnetFlags;
 use crate::output::console::{confirmed, print_line};

@@ -8,6 +8,7 @@ use shoal_syntax::label::WAIT_FOR_VOLUMES;
 
 use super::volumes::{describe, fetch_records};
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::output::console::{agrees, note, print_line};
 use crate::transport::Client;
 
@@ -48,7 +49,7 @@ async fn remove_one(args: &RemoveArgs, client: &Client, name: &str) -> Result<()
         warn(client, name, &records).await?;
         let asks = !args.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
         if asks && !agrees("Are you sure you want to continue?")? {
-            return Err(Error::RemovalDeclined { node: name.to_owned() });
+            return Err(CommandError::RemovalDeclined { node: name.to_owned() }.into());
         }
     }
     client.delete(path, ACTION).query_if("force", args.force.then_some("1")).done().await

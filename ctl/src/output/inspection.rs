@@ -6,8 +6,9 @@ use serde_json::Value;
 use serde_json::ser::{PrettyFormatter, Serializer};
 
 use super::template::Template;
-use crate::error::{Error, TemplateError};
+use crate::error::Error;
 use crate::escape;
+use crate::failure::TemplateError;
 
 /// The output format for inspected objects. A template is parsed before any API request, so that an invalid one fails
 /// early.

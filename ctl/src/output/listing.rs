@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use super::table::{aligned, aligned_verbatim};
 use super::template::Template;
-use crate::error::TemplateError;
 use crate::escape;
+use crate::failure::TemplateError;
 
 /// One column of a list: the placeholder and the header above it.
 pub(crate) type Column = (&'static str, &'static str);

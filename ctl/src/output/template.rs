@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_template::Dialect;
 
-use crate::error::TemplateError;
+use crate::failure::TemplateError;
 use evaluate::MissingFieldPolicy;
 
 /// A parsed template.

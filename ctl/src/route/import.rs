@@ -9,18 +9,20 @@ mod overlap;
 mod router;
 mod rule;
 
-use shoal_compose::{self as compose, STACK_LABEL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
+use shoal_compose as compose;
+use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::{ROUTE, ROUTE_BASIC_AUTH};
 
 use self::config::{Config, Service, Settings};
 use self::middleware::Route;
 use self::router::Router;
 use crate::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
+use crate::failure::CommandError;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::output::console::{note, print};
@@ -94,7 +96,8 @@ impl ImportArgs {
             ));
         }
         add_labels(&routers, &mut output);
-        let text = serde_saphyr::to_string(&output).map_err(|source| Error::Yaml { source: Box::new(source) })?;
+        let text =
+            serde_saphyr::to_string(&output).map_err(|source| CommandError::Yaml { source: Box::new(source) })?;
         // The output is a Compose file, whose variables will be replaced.
         print(&text.replace('$', "$$"))?;
         notes.extend(overlap::routes(&routers).flat_map(|(_, route)| route.notes.clone()));
@@ -120,7 +123,8 @@ impl ImportArgs {
                 return Err(Error::usage(format!("{} is in TOML", path.display()), "convert it to YAML"));
             }
             let text = input::read_text(path, SPEC_BYTES_MAX)?;
-            let document = compose::parse(&text).map_err(|source| Error::Stack { path: path.clone(), source })?;
+            let document =
+                compose::parse(&text).map_err(|source| CommandError::Stack { path: path.clone(), source })?;
             if document["services"].is_object() {
                 add_services(config, &read_document(path)?, false);
             } else if config.add_file(&document) {

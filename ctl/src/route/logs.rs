@@ -7,8 +7,9 @@ use shoal_api::types::{AccessLogEntry, AccessLogRequest, AccessLogSelection, Pro
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::{Error, FlagError};
+use crate::error::Error;
 use crate::escape;
+use crate::failure::FlagError;
 use crate::flags::timestamp::unix_timestamp;
 use crate::limits::ACCESS_LOG_INTERVAL;
 use crate::output::console::{note, print_formatted};

@@ -6,7 +6,8 @@ use clap::Args;
 use shoal_api::types::{Driver, SecretSpec, UpperIdResponse};
 
 use super::kind::Kind;
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::{CommandError, FlagError};
 use crate::flags::pair::{Pair, label, to_map};
 use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
@@ -65,18 +66,19 @@ pub(super) async fn create_secret(args: SecretArgs, client: &Client) -> Result<u
 }
 
 pub(super) async fn create_config(args: ConfigArgs, client: &Client) -> Result<u8, Error> {
-    let data = content(&args.file).map_err(|source| Error::ConfigContent { path: args.file, source: source.into() })?;
+    let data =
+        content(&args.file).map_err(|source| CommandError::ConfigContent { path: args.file, source: source.into() })?;
     create(Kind::Config, args.common, data, None, client).await
 }
 
 pub(super) fn content(file: &Path) -> Result<Vec<u8>, Error> {
     let source = match input::read(file, SECRET_OR_CONFIG_BYTES_MAX) {
-        Ok(data) if data.is_empty() => Error::NoContent,
+        Ok(data) if data.is_empty() => Error::from(CommandError::NoContent),
         Ok(data) => return Ok(data),
         Err(error) => error,
     };
     let origin = if file == Path::new("-") { "STDIN".to_owned() } else { file.display().to_string() };
-    Err(Error::Content { origin, source: source.into() })
+    Err(CommandError::Content { origin, source: source.into() }.into())
 }
 
 async fn create(

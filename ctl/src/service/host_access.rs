@@ -3,7 +3,8 @@
 use shoal_api::types::{ServiceSpec, SystemInfo};
 use shoal_syntax::host_access::HostAccess;
 
-use crate::error::{Error, FlagError};
+use crate::error::Error;
+use crate::failure::FlagError;
 use crate::transport::Client;
 
 /// The first format version whose daemons apply the labels.

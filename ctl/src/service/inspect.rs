@@ -7,8 +7,9 @@ use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
 
 use super::pretty::pretty;
-use crate::error::{EXIT_SUCCESS, Error, FlagError, try_each};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::escape;
+use crate::failure::FlagError;
 use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;

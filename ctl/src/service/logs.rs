@@ -9,8 +9,9 @@ use shoal_api::types::{Node, Service, Task};
 use time::OffsetDateTime;
 
 use super::tasks::slot_or_node;
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error};
 use crate::escape;
+use crate::failure::FlagError;
 use crate::flags::LogFlags;
 use crate::output::console::print_bytes;
 use crate::output::human::short_id;

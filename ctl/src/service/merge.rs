@@ -14,7 +14,7 @@ use shoal_values::host_access::merge_devices;
 use super::create::{generic_resource, ulimit};
 use super::flags::ContainerFlags;
 use super::spec::{container, merge};
-use crate::error::FlagError;
+use crate::failure::FlagError;
 use crate::flags::capability;
 use crate::flags::host_entry::{HostEntry, ip_address, search_domain};
 use crate::flags::mount::MountFlag;

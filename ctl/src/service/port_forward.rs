@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 
 use super::selector::{RunningTask, Selection};
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::flags::port_mapping::{PortMapping, port_mapping};
 use crate::limits::{FORWARD_BUFFER_BYTES, FORWARD_CHECK_INTERVAL, FORWARDED_CONNECTIONS_MAX, POLL_INTERVAL};
 use crate::output::console::{note, print_error_bytes, print_line};
@@ -149,10 +150,11 @@ impl Forwarder<'_> {
         let call = self.client.post(format!("/shoal/containers/{}/forward", task.container), "forward the port");
         match call.query("port", port.to_string()).hijack().await.map_err(Error::or_unsupported) {
             Ok((_, remote)) => Ok(remote),
-            Err(Error::Api { message, .. }) => Err(Error::Forward {
+            Err(Error::Api { message, .. }) => Err(CommandError::Forward {
                 event: format!("cannot connect to port {port} of {task}"),
                 source: message.into(),
-            }),
+            }
+            .into()),
             Err(other) => Err(other),
         }
     }
@@ -230,7 +232,7 @@ async fn pump(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + 
 }
 
 fn lost(task: &RunningTask, source: Box<dyn std::error::Error + Send + Sync>) -> Error {
-    Error::Forward { event: format!("lost the connection to {task}"), source }
+    Error::from(CommandError::Forward { event: format!("lost the connection to {task}"), source })
 }
 
 /// Prints an error that does not end the command.

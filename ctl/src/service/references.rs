@@ -10,7 +10,8 @@ use shoal_api::types::{
 
 use super::flags::RegistryFlags;
 use super::spec::container;
-use crate::error::{Error, FlagError};
+use crate::error::Error;
+use crate::failure::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::output::console::note;
 use crate::transport::{Client, Filters, registry_auth};

@@ -5,7 +5,8 @@ use clap::Args;
 use super::api::{UpdateOptions, fetch, send};
 use super::update::set_replicas;
 use super::watch::watch;
-use crate::error::{EXIT_SUCCESS, Error, FlagError};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::FlagError;
 use crate::output::console::print_line;
 use crate::transport::Client;
 

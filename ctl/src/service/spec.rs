@@ -10,7 +10,7 @@ use shoal_api::types::{
 use shoal_values::host_access::set_privileged_and_shm_size;
 
 use super::flags::{ContainerFlags, HealthFlags, ResourceFlags, RestartFlags, RollbackFlags, SharedFlags, UpdateFlags};
-use crate::error::FlagError;
+use crate::failure::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::pair::to_map;
 

@@ -9,6 +9,7 @@ use super::api::fetch;
 use super::failure_logs;
 use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error, start_error};
 use crate::error::{EXIT_SUCCESS, Error, Operation};
+use crate::failure::CommandError;
 use crate::follow::Follow;
 use crate::output::console::note;
 use crate::output::screen::{Line, Screen};
@@ -66,14 +67,7 @@ impl<'a> Watch<'a> {
         drop(self.follow);
         match outcome {
             Err(Error::Interrupted(_)) if self.progress.is_converged() => return Ok(EXIT_SUCCESS),
-            Err(
-                Error::Paused { .. }
-                | Error::RolledBack { .. }
-                | Error::NotConverged { .. }
-                | Error::TasksExited { .. },
-            ) => {
-                failure_logs::print_tail(self.client, self.service).await;
-            }
+            Err(ref error) if is_failed_deployment(error) => failure_logs::print_tail(self.client, self.service).await,
             _ => {}
         }
         outcome.map(|()| EXIT_SUCCESS)
@@ -84,7 +78,8 @@ impl<'a> Watch<'a> {
             let poll = self.follow.fetch(|| poll_service(self.client, self.service)).await?;
             let outcome = self.process_poll(&poll);
             // A task that failed repeatedly may also have used up its restart attempts.
-            let may_end = matches!(outcome, Ok(false) | Err(Error::NotConverged { .. }));
+            let failure = outcome.as_ref().err().and_then(Error::downcast_ref);
+            let may_end = matches!(outcome, Ok(false)) || matches!(failure, Some(CommandError::NotConverged { .. }));
             if (may_end && self.has_ended(&poll).await?) || outcome? {
                 return Ok(());
             }
@@ -111,14 +106,16 @@ impl<'a> Watch<'a> {
             }
             Verdict::JobComplete => self.last_line(lines, Line::new("job", "complete")),
             Verdict::Scheduled { message } => self.last_line(lines, Line::new("schedule", message)),
-            Verdict::Paused { operation, message } => Err(Error::Paused { service: service(), operation, message }),
-            Verdict::RolledBack { message, had_canary } => {
-                Err(Error::RolledBack { service: service(), message, had_canary })
+            Verdict::Paused { operation, message } => {
+                Err(CommandError::Paused { service: service(), operation, message }.into())
             }
-            Verdict::Failed { reason } => Err(Error::NotConverged { service: service(), reason }),
+            Verdict::RolledBack { message, had_canary } => {
+                Err(CommandError::RolledBack { service: service(), message, had_canary }.into())
+            }
+            Verdict::Failed { reason } => Err(CommandError::NotConverged { service: service(), reason }.into()),
             Verdict::JobInterrupted { reason } => {
                 let remedy = format!("`shoal service update --force {}` runs it again on all nodes", self.service);
-                Err(Error::TasksExited { service: service(), reason, remedy })
+                Err(CommandError::TasksExited { service: service(), reason, remedy }.into())
             }
         }
     }
@@ -135,7 +132,12 @@ impl<'a> Watch<'a> {
         }
         let reason = format!("{} {}", explanation.name, explanation.reason);
         if ended.task.status.state != TaskState::Complete {
-            return Err(Error::TasksExited { service: self.service.to_owned(), reason, remedy: explanation.remedy });
+            return Err(CommandError::TasksExited {
+                service: self.service.to_owned(),
+                reason,
+                remedy: explanation.remedy,
+            }
+            .into());
         }
         if ended.all_ended {
             self.follow.screen.show(&Line::new("verify", reason))?;
@@ -193,4 +195,16 @@ async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error>
         NodeState::Ready | NodeState::Unknown => true,
     });
     Ok(ServicePoll { service, tasks, nodes: up.map(|node| node.id).collect::<BTreeSet<_>>() })
+}
+
+fn is_failed_deployment(error: &Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(
+            CommandError::Paused { .. }
+                | CommandError::RolledBack { .. }
+                | CommandError::NotConverged { .. }
+                | CommandError::TasksExited { .. }
+        )
+    )
 }

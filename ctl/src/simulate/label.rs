@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use shoal_api::types::SimulatedNode;
 
-use crate::error::FlagError;
+use crate::failure::FlagError;
 
 /// A label to assign to simulated nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

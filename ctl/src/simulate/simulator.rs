@@ -7,12 +7,13 @@ use serde_json::Value;
 use shoal_api::types::SimulationRequest;
 
 use crate::error::Error;
+use crate::failure::CommandError;
 use crate::shoald::program;
 
 /// Runs the simulator and returns its JSON result.
 pub(super) fn run(request: &SimulationRequest) -> Result<Value, Error> {
     let program = program()?;
-    let run_error = |source| Error::Simulator { program: program.clone(), source };
+    let run_error = |source| Error::from(CommandError::Simulator { program: program.clone(), source });
     let request = serde_json::to_vec(request).map_err(|source| Error::Encode { action: ACTION, source })?;
     let mut command = Command::new(&program);
     command.arg("simulate").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -24,7 +25,9 @@ pub(super) fn run(request: &SimulationRequest) -> Result<Value, Error> {
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         let stderr = stderr.trim();
-        return Err(Error::Simulation { message: stderr.strip_prefix("shoald: ").unwrap_or(stderr).to_owned() });
+        return Err(
+            CommandError::Simulation { message: stderr.strip_prefix("shoald: ").unwrap_or(stderr).to_owned() }.into()
+        );
     }
     serde_json::from_slice(&output.stdout)
         .map_err(|source| Error::InvalidResponse { action: ACTION, source: source.into() })

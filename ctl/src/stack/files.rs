@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
-use shoal_compose::{self as compose, Base, Dialect, Expansion, Lookup, STACK_DEPTH_MAX, TagPath, take, texts};
+use shoal_compose as compose;
+use shoal_compose::{Base, Dialect, Expansion, Lookup, STACK_DEPTH_MAX, StackError, TagPath, take, texts};
 
-use crate::error::{Error, StackError};
+use crate::error::Error;
+use crate::failure::CommandError;
 use crate::input;
 use crate::limits::{SPEC_BYTES_MAX, STACK_REFERENCES_MAX};
 use crate::output::console::note;
@@ -270,5 +272,5 @@ impl Source<'_> {
 }
 
 fn in_file<E: Into<StackError>>(file: &Path) -> impl Fn(E) -> Error {
-    move |source| Error::Stack { path: file.into(), source: source.into() }
+    move |source| Error::from(CommandError::Stack { path: file.into(), source: source.into() })
 }

@@ -9,6 +9,7 @@ use super::members::StackObjects;
 use super::name::name;
 use super::release::{ReleaseFlags, print_changes, revisions_path, state_name};
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::output::console::{note, print_formatted};
 use crate::output::human::timestamp_unix;
 use crate::output::{Listing, Row, Style};
@@ -47,7 +48,7 @@ pub(super) async fn history(args: HistoryArgs, client: &Client) -> Result<u8, Er
     };
     let revisions: Vec<Revision> = revisions.map_err(Error::or_unsupported)?;
     if revisions.is_empty() && StackObjects::fetch(client, &args.stack).await?.is_empty() {
-        return Err(Error::EmptyStack { name: args.stack });
+        return Err(CommandError::EmptyStack { name: args.stack }.into());
     }
     let listing = Listing {
         table: vec![

@@ -9,6 +9,7 @@ use shoal_compose::STACK_LABEL;
 use super::members::stack_filters;
 use super::name::name;
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::flags::ListFlags;
 use crate::output::console::{note, print_formatted};
 use crate::output::order::natural;
@@ -62,7 +63,7 @@ pub(super) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     let filters = stack_filters(&args.stack);
     let all: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     if all.is_empty() {
-        return Err(Error::EmptyStack { name: args.stack });
+        return Err(CommandError::EmptyStack { name: args.stack }.into());
     }
     print_formatted(&render_tasks(client, &args.list, &filters).await?)?;
     Ok(EXIT_SUCCESS)

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::Value;
-use shoal_compose::{self as compose, Dialect, Stack, StackContext};
+use shoal_compose as compose;
+use shoal_compose::{Dialect, Stack, StackContext, StackError};
 
 use super::files::{Reader, Variables, base};
-use crate::error::{EXIT_SUCCESS, Error, FlagError, StackError};
+use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::{CommandError, FlagError};
 use crate::output::console::{note, print};
 
 /// Selects the files and services of a stack.
@@ -50,7 +52,7 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
         args.files.read("stack", Dialect::Stack, false)?.0
     };
     compose::make_absolute(&mut document, base(&directory));
-    let text = serde_saphyr::to_string(&document).map_err(|source| Error::Yaml { source: Box::new(source) })?;
+    let text = serde_saphyr::to_string(&document).map_err(|source| CommandError::Yaml { source: Box::new(source) })?;
     print(&text)?;
     Ok(EXIT_SUCCESS)
 }
@@ -140,7 +142,7 @@ impl FileFlags {
 
     fn error(&self, source: StackError) -> Error {
         let names: Vec<String> = self.compose_file.iter().map(|file| file.display().to_string()).collect();
-        Error::Stack { path: names.join(", ").into(), source }
+        Error::from(CommandError::Stack { path: names.join(", ").into(), source })
     }
 }
 

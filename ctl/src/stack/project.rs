@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::Value;
-use shoal_compose::{self as compose, Dialect, Stack};
+use shoal_compose as compose;
+use shoal_compose::{Dialect, Stack};
 
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, environment};
 use super::outline::Outline;
 use crate::error::Error;
+use crate::failure::CommandError;
 use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 
@@ -100,9 +102,9 @@ impl ProjectFlags {
             let expand = |parent: &mut Value, key: &str| {
                 let Some(value) = parent.get_mut(key) else { return Ok(()) };
                 let expanded = compose::expand(value, |name| variables.get(name).cloned(), true);
-                expanded
-                    .map(drop)
-                    .map_err(|error| Error::Stack { path: files.compose_file[0].clone(), source: error.into() })
+                expanded.map(drop).map_err(|error| {
+                    Error::from(CommandError::Stack { path: files.compose_file[0].clone(), source: error.into() })
+                })
             };
             sections.iter().try_for_each(|section| expand(&mut document, section))?;
             for (_, service) in compose::services(&mut document) {
@@ -196,7 +198,7 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
         if is_pipe || file == Path::new("-") {
             return Err(Error::usage("a project that is read from a pipe needs a name", "add --project-name"));
         }
-        let in_file = |source| Error::Stack { path: file.clone(), source };
+        let in_file = |source| Error::from(CommandError::Stack { path: file.clone(), source });
         let (text, _) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         let mut document = compose::parse(&text).map_err(in_file)?;
         let mut name = compose::take(&mut document, "name");

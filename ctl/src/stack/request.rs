@@ -10,7 +10,8 @@ use shoal_plan::keep_mode;
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
-use crate::error::{Error, FlagError};
+use crate::error::Error;
+use crate::failure::{CommandError, FlagError};
 use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
@@ -60,7 +61,9 @@ async fn check_networks(client: &Client, external: &[String]) -> Result<(), Erro
         let call = client.get(format!("/networks/{name}"), "find the network").query("scope", "swarm");
         match call.fetch::<NetworkResource>().await {
             Ok(_) => {}
-            Err(Error::Api { status: 404, .. }) => return Err(Error::ExternalNetwork { name: name.clone() }),
+            Err(Error::Api { status: 404, .. }) => {
+                return Err(CommandError::ExternalNetwork { name: name.clone() }.into());
+            }
             Err(error) => return Err(error),
         }
     }

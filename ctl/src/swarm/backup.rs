@@ -19,11 +19,12 @@ use shoal_fs::{AtomicFile, Durability};
 use tokio_util::io::ReaderStream;
 
 use crate::error::Error;
+use crate::failure::CommandError;
 use crate::input::{read_bounded, read_hidden};
 use crate::limits::KEY_BYTES_MAX;
 use crate::output::console::{note, print, print_bytes, print_line};
-use crate::output::human::size;
-use crate::output::{decode_for_display, human};
+use crate::output::decode_for_display;
+use crate::output::human::{self, size};
 use crate::transport::Client;
 use crate::transport::stream::next_chunk;
 
@@ -148,7 +149,7 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
         None => read_hidden("Passphrase:")?,
     };
     let line = text.lines().next().unwrap_or_default();
-    if line.is_empty() { Err(Error::NoPassphrase) } else { Ok(line.to_owned()) }
+    if line.is_empty() { Err(CommandError::NoPassphrase.into()) } else { Ok(line.to_owned()) }
 }
 
 /// A UTF-8 byte order mark stays, because existing backups are encrypted with it.

@@ -8,7 +8,8 @@ use shoal_syntax::human::counted;
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
-use crate::error::{Error, FlagError, Operation};
+use crate::error::{Error, Operation};
+use crate::failure::FlagError;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pem::pem_file;

@@ -14,6 +14,7 @@ use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::hosts::{CreateArgs, UpgradeArgs, upgrade};
 use crate::input::read_hidden;
 use crate::output::console::{note, print, print_line};
@@ -123,8 +124,8 @@ async fn unlock(client: &Client) -> Result<(), Error> {
     let info: SystemInfo = client.get("/info", "find this node").fetch().await?;
     match info.swarm.local_node_state {
         LocalNodeState::Locked => {}
-        LocalNodeState::Inactive => return Err(Error::NoSwarm),
-        _ => return Err(Error::NotLocked),
+        LocalNodeState::Inactive => return Err(CommandError::NoSwarm.into()),
+        _ => return Err(CommandError::NotLocked.into()),
     }
     let key = read_hidden("Please enter unlock key:")?;
     let body = UnlockRequest { unlock_key: key.trim().to_owned() };
@@ -135,7 +136,7 @@ async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
     if args.rotate {
         let swarm = fetch(client).await?.cluster;
         if !swarm.spec.encryption_config.auto_lock_managers {
-            return Err(Error::NotAutolocked);
+            return Err(CommandError::NotAutolocked.into());
         }
         let rotation = Rotation { unlock_key: true, ..Rotation::default() };
         send(client, swarm.version.index, &swarm.spec, rotation).await?;
@@ -145,7 +146,7 @@ async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
     }
     let key = fetch_unlock_key(client).await?;
     if key.is_empty() {
-        return Err(Error::NoUnlockKey);
+        return Err(CommandError::NoUnlockKey.into());
     }
     if args.quiet { print_line(&key) } else { print(&unlock_text(&key)) }
 }

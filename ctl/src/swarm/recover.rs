@@ -6,6 +6,7 @@ use shoal_api::types::{InitRequest, SystemInfo};
 use super::api::fetch;
 use super::tokens::{JoinRole, join_text};
 use crate::error::Error;
+use crate::failure::CommandError;
 use crate::output::console::print;
 use crate::transport::Client;
 
@@ -22,7 +23,7 @@ pub(crate) struct RecoverArgs {
 pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Error> {
     let info: SystemInfo = client.get("/info", "check this node's swarm state").fetch().await?;
     if info.swarm.node_id.is_empty() {
-        return Err(Error::NothingToRecover);
+        return Err(CommandError::NothingToRecover.into());
     }
     let request = InitRequest {
         advertise_addr: args.advertise_addr,

@@ -8,6 +8,7 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::timestamp::unix_timestamp;
 use crate::output::console::{print_formatted, print_line};
@@ -32,7 +33,7 @@ pub(crate) struct EventsArgs {
 }
 
 pub(crate) async fn events(args: EventsArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = Inspection::new(args.format.as_deref()).map_err(Error::Format)?;
+    let inspection = Inspection::new(args.format.as_deref()).map_err(CommandError::Format)?;
     let now = OffsetDateTime::now_utc();
     let mut call = client.get("/events", ACTION).filters(&to_filters(&args.filter));
     if let Some(since) = &args.since {

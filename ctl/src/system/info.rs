@@ -7,13 +7,14 @@ use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
 
 use super::format::FormatArgs;
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::flags::duration::Nanoseconds;
 use crate::output::console::{note, print, print_formatted};
 use crate::output::{Inspection, decode_for_display, human};
 use crate::transport::Client;
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {
-    let inspection = Inspection::new(args.format.as_deref()).map_err(Error::Format)?;
+    let inspection = Inspection::new(args.format.as_deref()).map_err(CommandError::Format)?;
     let response: Value = client.get("/info", ACTION).fetch().await?;
     if let Inspection::Pretty = inspection {
         let info: SystemInfo = decode_for_display(response, ACTION)?;

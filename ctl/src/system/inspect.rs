@@ -3,7 +3,8 @@
 use clap::Args;
 use serde_json::Value;
 
-use crate::error::{EXIT_SUCCESS, Error, FlagError, try_each};
+use crate::error::{EXIT_SUCCESS, Error, try_each};
+use crate::failure::FlagError;
 use crate::output::Inspection;
 use crate::output::console::print_formatted;
 use crate::transport::Client;

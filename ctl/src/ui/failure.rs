@@ -35,7 +35,7 @@ impl From<Error> for Failure {
             Error::Api { status: status @ (400 | 403 | 404 | 409 | 501 | 503), .. } => {
                 StatusCode::from_u16(*status).ok()
             }
-            Error::Flag(_) => Some(StatusCode::BAD_REQUEST),
+            Error::Command(_) => Some(StatusCode::BAD_REQUEST),
             _ => None,
         };
         Self::new(status.unwrap_or(StatusCode::BAD_GATEWAY), describe(&error))

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
 use super::logs::{Entry, Line, LogReader, logs_call};
-use crate::error::{Error, FlagError};
+use crate::error::Error;
+use crate::failure::FlagError;
 use crate::flags::log_flags::require_grep;
 use crate::limits::{UI_SEARCH_LINES_MAX, UI_SEARCH_SERVICES_AT_ONCE};
 use crate::service::fetch;
@@ -75,7 +76,7 @@ async fn search_service(client: &Client, service: String, search: &Search) -> Re
     match read(client, &service, search, &mut found).await {
         Ok(()) => {}
         Err(refusal @ Error::Api { status: 400 | 403, .. }) => return Err(refusal.into()),
-        Err(Error::Flag(FlagError::GrepUnsupported)) => {
+        Err(error) if matches!(error.downcast_ref(), Some(FlagError::GrepUnsupported)) => {
             return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, "upgrade the daemon to search logs"));
         }
         Err(error) => found.errors.push(format!("{service}: {}", describe(&error))),

@@ -6,7 +6,8 @@ use shoal_api::types::{
     Volume, VolumeCreateRequest, VolumeScope, VolumeSecret, VolumeSharing,
 };
 
-use crate::error::{Error, FlagError, PairError};
+use crate::error::Error;
+use crate::failure::{FlagError, PairError};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, label, to_map};
 use crate::flags::quantity::Bytes;

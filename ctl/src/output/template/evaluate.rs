@@ -9,8 +9,8 @@ use shoal_template::{Host, Template};
 
 use super::typed::{EmptyField, printed};
 use super::{functions, show};
-use crate::error::TemplateError;
 use crate::escape;
+use crate::failure::TemplateError;
 use crate::output::console::is_terminal;
 
 /// How a missing field is treated.

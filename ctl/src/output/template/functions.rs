@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use serde_json::Value;
 
 use super::show::{is_true, json, plain};
-use crate::error::TemplateError;
+use crate::failure::TemplateError;
 use crate::output::human::capitalised;
 
 pub(super) fn named(name: &str) -> Option<&'static str> {

@@ -5,9 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::Value;
-use shoal_compose::{self as compose, Dialect};
+use shoal_compose as compose;
+use shoal_compose::Dialect;
 
 use crate::error::{EXIT_SUCCESS, Error};
+use crate::failure::CommandError;
 use crate::output::console::print;
 use crate::stack::files::{Reader, base};
 use crate::stack::images::image;
@@ -123,7 +125,7 @@ fn render(args: &ConfigArgs, name: String, mut document: Value) -> Result<String
     if args.format.as_deref() == Some("json") {
         return Ok(format!("{document:#}\n"));
     }
-    serde_saphyr::to_string(&document).map_err(|source| Error::Yaml { source: Box::new(source) })
+    serde_saphyr::to_string(&document).map_err(|source| Error::from(CommandError::Yaml { source: Box::new(source) }))
 }
 
 fn lines(items: impl Iterator<Item = String>) -> String {

@@ -34,7 +34,7 @@ pub(super) async fn check(client: &Client, source: Source<'_>) -> Result<(), Bui
         }
         Source::Directory(name) => format!("local://{name}"),
     };
-    let subject = Subject { source: Some(wire::Source { identifier: identifier.clone(), attributes: attributes }) };
+    let subject = Subject { source: Some(wire::Source { identifier: identifier.clone(), attributes }) };
     let response = client.look_up(CHECK, PolicyRequest { platform: image_platform, subject: Some(subject) }).await;
     let response: Option<PolicyResponse> =
         response.map_err(|status| call_error("evaluate the build policy", &status))?;

@@ -144,7 +144,7 @@ fn outputs(build: &PostedBuild) -> Result<Vec<Output>, BuildError> {
             let mut options = options.clone();
             // The client writes there itself.
             options.remove("dest");
-            output(&Plugin { kind: kind.clone(), options: options })?
+            output(&Plugin { kind: kind.clone(), options })?
         }
         _ => return Err(BuildError::invalid("multiple outputs not supported: name one, or build with buildx")),
     };

@@ -166,7 +166,7 @@ impl Control for Services {
         let session_id = request.session_id.clone();
         let options = Options::parse(request).map_err(plain_status)?;
         let metadata = solve::solve(&self.shared, &session_id, options, progress).await?;
-        Ok(Response::new(SolveResponse { metadata: metadata }))
+        Ok(Response::new(SolveResponse { metadata }))
     }
 
     type StatusStream = Replies<StatusResponse>;

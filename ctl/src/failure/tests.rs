@@ -6,6 +6,7 @@ use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 
 use super::*;
+use crate::error::{AddressOrigin, EXEC, FrameError, HostError, Operation};
 
 fn io_error(kind: io::ErrorKind) -> io::Error {
     io::Error::new(kind, "the reason")
@@ -103,19 +104,21 @@ fn daemon_errors() {
 #[test]
 fn convergence_and_swarm_errors() {
     let text = render(vec![
-        Error::Paused { service: "web".into(), operation: "update", message: "task x failed".into() },
-        Error::RolledBack { service: "web".into(), message: "rollback completed".into(), had_canary: false },
-        Error::NotConverged { service: "web".into(), reason: "1 of 2 tasks running".into() },
-        Error::TasksExited {
+        CommandError::Paused { service: "web".into(), operation: "update", message: "task x failed".into() }.into(),
+        CommandError::RolledBack { service: "web".into(), message: "rollback completed".into(), had_canary: false }
+            .into(),
+        CommandError::NotConverged { service: "web".into(), reason: "1 of 2 tasks running".into() }.into(),
+        CommandError::TasksExited {
             service: "web".into(),
             reason: "web.1 failed on h1: task: non-zero exit (4); it will not be replaced".into(),
             remedy: "service update --force web".into(),
-        },
+        }
+        .into(),
         Error::Interrupted(Operation::Service { service: "web".into() }),
-        Error::NoUnlockKey,
-        Error::NotAutolocked,
-        Error::NothingToRecover,
-        Error::NoPassphrase,
+        CommandError::NoUnlockKey.into(),
+        CommandError::NotAutolocked.into(),
+        CommandError::NothingToRecover.into(),
+        CommandError::NoPassphrase.into(),
         Error::NotDrained { node: "h1".into(), reason: "draining: 1 task left".into(), is_kept_by_volume: false },
     ]);
     insta::assert_snapshot!(text);
@@ -124,8 +127,8 @@ fn convergence_and_swarm_errors() {
 #[test]
 fn local_errors() {
     let text = render(vec![
-        Error::Flag(FlagError::NoComposeFile),
-        Error::Template(TemplateError::Unclosed),
+        FlagError::NoComposeFile.into(),
+        CommandError::Template(TemplateError::Unclosed).into(),
         Error::ReadFile { path: "/x.env".into(), source: io_error(io::ErrorKind::NotFound) },
         Error::WriteFile { path: "/x.backup".into(), source: io_error(io::ErrorKind::StorageFull) },
         Error::Output { source: io_error(io::ErrorKind::StorageFull) },
@@ -133,10 +136,10 @@ fn local_errors() {
         Error::Input { source: io_error(io::ErrorKind::Other) },
         Error::Terminal { source: io_error(io::ErrorKind::Other) },
         Error::Signals { source: io_error(io::ErrorKind::Other) },
-        Error::Stack { path: "/stack.yml".into(), source: StackError::NoServices },
-        Error::Simulator { program: "shoald".into(), source: io_error(io::ErrorKind::NotFound) },
-        Error::Simulation { message: "service web: name must be valid".into() },
-        Error::Simulation { message: "error: unexpected argument 'simulate' found".into() },
+        CommandError::Stack { path: "/stack.yml".into(), source: StackError::NoServices }.into(),
+        CommandError::Simulator { program: "shoald".into(), source: io_error(io::ErrorKind::NotFound) }.into(),
+        CommandError::Simulation { message: "service web: name must be valid".into() }.into(),
+        CommandError::Simulation { message: "error: unexpected argument 'simulate' found".into() }.into(),
         Error::NotFound { kind: "object", name: "x".into() },
         Error::NotFound { kind: "node", name: "self".into() },
         Error::Several(vec![
@@ -171,6 +174,6 @@ fn flag_errors() {
         FlagError::MoreLabels { label: "disk=ssd:9".into(), nodes: 3 },
         FlagError::NoArchive,
     ];
-    let text = render(errors.into_iter().map(Error::Flag).collect());
+    let text = render(errors.into_iter().map(Error::from).collect());
     insta::assert_snapshot!(text);
 }

@@ -2,6 +2,8 @@
 
 use shoal_syntax::host_access::HostAccessError;
 
+use crate::error::{EXIT_FAILED, EXIT_USAGE};
+
 /// The reason why a command cannot start. No change has been sent to the daemon.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FlagError {
@@ -92,6 +94,16 @@ pub(crate) enum FlagError {
 }
 
 impl FlagError {
+    pub(super) fn exit_code(&self) -> u8 {
+        match self {
+            // For `plan` and `simulate`, exit code 1 is a result, so usage errors need another code.
+            Self::ServiceWithoutImage | Self::MoreManagers { .. } | Self::NoneLeft { .. } | Self::MoreLabels { .. } => {
+                EXIT_USAGE
+            }
+            _ => EXIT_FAILED,
+        }
+    }
+
     /// Returns a hint on how to fix the error.
     pub(crate) fn hint(&self) -> Option<String> {
         Some(match self {
