@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use shoal_api::types::{Channel, ChannelRequest, Silence};
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::human;
+use shoal_console::input::{read_hidden, read_text};
+use shoal_console::limits::KEY_BYTES_MAX;
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::duration::parse_with_days;
 use shoal_syntax::problem::{ChannelKind, Severity};
 
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pem::pem_file;
-use crate::input::{read_hidden, read_text};
-use crate::limits::KEY_BYTES_MAX;
-use crate::output::console::{note, print_line};
-use crate::output::{ListFormat, Listing, Row, human};
+use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 
 const CHANNELS: &str = "/shoal/alerts/channels";

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::{AuditEntry, AuditLog};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::escape;
+use shoal_console::streams::note;
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::escape;
 use crate::flags::timestamp::unix_timestamp;
-use crate::output::console::note;
 use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 

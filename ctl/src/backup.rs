@@ -5,15 +5,15 @@ mod watch;
 
 use clap::{Args, Subcommand};
 use shoal_api::types::Protection;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{agrees, print_line};
 use time::OffsetDateTime;
 
 use self::list::{age, utc};
 use self::watch::follow;
-use crate::error::{EXIT_SUCCESS, Error};
+use crate::flags::WaitFlags;
 use crate::flags::timestamp::unix_timestamp;
-use crate::follow::WaitFlags;
 use crate::output::ListFormat;
-use crate::output::console::{agrees, print_line};
 use crate::swarm::{self, RestoreFlags};
 use crate::transport::Client;
 

@@ -9,6 +9,9 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use shoal_console::error::{EXIT_SUCCESS, EXIT_USAGE, Error};
+use shoal_console::escape;
+use shoal_console::streams::print;
 
 use crate::alert::AlertCommand;
 use crate::audit::{AuditArgs, audit};
@@ -16,9 +19,9 @@ use crate::backup::BackupCommand;
 use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
 use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
-use crate::error::{EXIT_SUCCESS, EXIT_USAGE, Error};
 use crate::explain::{ExplainArgs, explain};
 use crate::failure::exit_code_of_run;
+use crate::hosts;
 use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
 use crate::login::{LoginArgs, LogoutArgs, login, logout};
 use crate::migrate::MigrateCommand;
@@ -26,7 +29,6 @@ use crate::moves::MoveCommand;
 use crate::network::NetworkCommand;
 use crate::node::NodeCommand;
 use crate::output::ListFormat;
-use crate::output::console::print;
 use crate::plugin::PluginCommand;
 use crate::route::RouteCommand;
 use crate::secret_config::{ConfigCommand, SecretCommand};
@@ -42,7 +44,6 @@ use crate::ui::{UiArgs, ui};
 use crate::usage::{docker_error, unknown_command};
 use crate::user::{UserCommand, whoami};
 use crate::volume::VolumeCommand;
-use crate::{escape, hosts};
 use generate::{CompletionArgs, ManArgs};
 
 /// A client for shoald and any other daemon that implements the Docker Engine API

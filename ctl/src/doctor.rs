@@ -5,11 +5,11 @@ use std::process::Command;
 
 use serde_json::Value;
 use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, reason};
+use shoal_console::streams::{note, print, print_formatted};
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, reason};
 use crate::failure::CommandError;
 use crate::limits::DOCTOR_PING_TIMEOUT;
-use crate::output::console::{note, print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::shoald;
 use crate::system::FormatArgs;

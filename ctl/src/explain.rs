@@ -6,14 +6,15 @@ mod url;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{ServiceExplanation, TaskExplanation};
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::streams::{print, print_formatted};
 
-use crate::error::{EXIT_SUCCESS, Error, try_each};
-use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 use text::service_text;
-pub(crate) use text::task_text;
 use url::UrlExplanation;
+
+pub(crate) use text::task_text;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExplainArgs {

@@ -9,8 +9,8 @@ use std::io;
 use std::path::PathBuf;
 
 use shoal_compose::StackError;
+use shoal_console::error::{Diagnosis, EXIT_FAILED, EXIT_FORMAT, EXIT_USAGE, Error, START, daemon_text};
 
-use crate::error::{Diagnosis, EXIT_FAILED, EXIT_FORMAT, EXIT_USAGE, Error, START, daemon_text};
 pub(crate) use flag::{FlagError, PairError, SubnetError};
 pub(crate) use template::TemplateError;
 

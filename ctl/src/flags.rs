@@ -13,9 +13,11 @@ pub(crate) mod placement;
 pub(crate) mod port_mapping;
 pub(crate) mod subnets;
 pub(crate) mod timestamp;
+mod wait_flags;
 
 pub(crate) use listing_flags::ListFlags;
 pub(crate) use log_flags::LogFlags;
 pub(crate) use shoal_values::{
     capability, csv, duration, enum_value, host_entry, publish, quantity, shell_split, ulimit,
 };
+pub(crate) use wait_flags::WaitFlags;

@@ -7,8 +7,6 @@ pub(crate) const API_VERSION_MAX: (u16, u16) = (1, 50);
 /// The oldest API version that this client supports. Older ones have no job modes and no `status` in service lists.
 pub(crate) const API_VERSION_MIN: (u16, u16) = (1, 41);
 
-/// The polling interval while waiting for an operation. It matches Docker's and looks responsive.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of a stack's services that are watched concurrently. Each watch makes three requests per poll.
 pub(crate) const CONCURRENT_WATCHES_MAX: usize = 8;
 /// How long a converged service must stay converged if it has no monitor period of its own. Matches Docker.
@@ -28,15 +26,9 @@ pub(crate) const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
 /// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that
 /// sends no newlines.
 pub(crate) const STREAM_LINE_BYTES_MAX: usize = 1 << 20;
-/// The maximum frame size in a multiplexed stream. The engine writes at most 16 kB per frame, and service logs one line
-/// per frame.
-pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The number of consecutive task failures in one slot after which a watch reports the service as failed. One failure
 /// may be transient; with the default restart delay, three take at most 15 s.
 pub(crate) const FAILURES_MAX: usize = 3;
-/// How long a watch tolerates transient daemon errors. A leader change takes about a second, and a daemon restart a
-/// few.
-pub(crate) const TRANSIENT_ERROR_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a command waits for the nodes to clean up after a move's outcome. They take about a second, unless one is
 /// down.
 pub(crate) const MOVE_CLEANUP_WAIT: Duration = Duration::from_secs(5);
@@ -50,13 +42,9 @@ pub(crate) const FAILURE_LOG_LINES: usize = 10;
 /// The maximum number of nodes in a simulation, which is the size that Shoal is designed for.
 pub(crate) const SIMULATED_NODES_MAX: u64 = 1000;
 
-/// The maximum size of an answer to a confirmation prompt: one word with surrounding whitespace.
-pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 64;
 /// The maximum size of a service spec file, a stack file or an env file. It exceeds what the managers accept as a spec.
 pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
 
-/// The maximum size of a passphrase file, and of a passphrase or unlock key on standard input. Either is one line.
-pub(crate) const KEY_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of `include` and `extends` references that are resolved for one stack.
 pub(crate) const STACK_REFERENCES_MAX: usize = 10_000;
 /// The alternatives of a rule, and the middlewares of a router, that `route import` reads. Both can grow exponentially.
@@ -219,9 +207,6 @@ pub(crate) const PROJECT_FILE_HEAD_BYTES: u64 = 4 << 20;
 /// How long an atomic release is watched by default once its services are ready.
 pub(crate) const RELEASE_MONITOR: Duration = Duration::from_secs(30);
 
-/// How long the watch of a release outlasts errors. It covers an election and a restart of the daemon.
-pub(crate) const RELEASE_ERROR_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// How often `route logs --follow` asks for new requests.
 pub(crate) const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -233,9 +218,6 @@ pub(crate) const STATUS_NAMES_MAX: usize = 5;
 
 /// How long `explain` waits for the addresses of a host.
 pub(crate) const DNS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often the counts of a canary are printed if the output is not a terminal.
-pub(crate) const EVIDENCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a node lets a task without `stop_grace_period` take to exit.
 pub(crate) const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);

@@ -5,13 +5,14 @@ use std::path::Path;
 
 use clap::Args;
 use shoal_api::types::{AuthConfig, AuthStatus, LoginRequest, UserCredentials};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::input::{read_hidden, read_text};
+use shoal_console::limits::KEY_BYTES_MAX;
+use shoal_console::streams::{note, print_error_bytes, print_line};
+use shoal_console::terminal::stdin_is_terminal;
 use shoal_fs::{Durability, write_atomic};
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::input::{read_hidden, read_text};
-use crate::limits::{CLIENT_FILE_BYTES_MAX, KEY_BYTES_MAX};
-use crate::output::console::{note, print_error_bytes, print_line};
-use crate::terminal::stdin_is_terminal;
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 use crate::transport::registry_auth::{for_registry, key_for_server};
 use crate::transport::select::ConnectionFlags;
 use crate::transport::{Client, ConfigDir, credential_store};

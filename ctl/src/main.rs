@@ -11,15 +11,11 @@ mod command;
 mod container;
 mod doctor;
 mod dry_run;
-mod error;
-mod escape;
 mod explain;
 mod failure;
 mod flags;
-mod follow;
 mod hosts;
 mod image;
-mod input;
 mod limits;
 mod login;
 mod migrate;
@@ -38,7 +34,6 @@ mod stack;
 mod status;
 mod swarm;
 mod system;
-mod terminal;
 mod transport;
 mod ui;
 mod usage;
@@ -47,8 +42,9 @@ mod volume;
 
 use std::process::ExitCode;
 
+use shoal_console::error::Error;
+
 use command::Arguments;
-use error::Error;
 
 fn main() -> ExitCode {
     let arguments = match Arguments::read() {

@@ -1,16 +1,11 @@
-//! Output formatting. `listing` implements `--format` for lists, `template` the Go template language, `human` Docker's
-//! formats for sizes and ages, and `console` the two output streams.
+//! Formats the results of commands. `listing` implements `--format` for lists, `inspection` for single objects, and
+//! `template` the Go template language.
 
-pub(crate) mod console;
-pub(crate) mod human;
 pub(crate) mod inspection;
 mod list_format;
 pub(crate) mod listing;
-pub(crate) mod order;
 pub(crate) mod port;
 pub(crate) mod reference;
-pub(crate) mod screen;
-pub(crate) mod table;
 pub(crate) mod template;
 pub(crate) mod usage_figures;
 

@@ -3,12 +3,12 @@
 use clap::Args;
 use serde::Deserialize;
 use shoal_api::types::ImageDeleteItem;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::streams::{confirmed, print_line};
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::quantity::Bytes;
-use crate::output::console::{confirmed, print_line};
-use crate::output::human;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::escape;
+use shoal_console::human::timestamp_unix;
+use shoal_console::streams::{note, print, print_formatted, print_line};
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::escape;
-use crate::output::console::{note, print, print_formatted, print_line};
-use crate::output::human::timestamp_unix;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::error::Error;
+use shoal_console::error::Error;
 
 /// Returns the `shoald` in this program's directory, or else the one on the PATH.
 pub(crate) fn program() -> Result<PathBuf, Error> {

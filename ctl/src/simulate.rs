@@ -11,13 +11,13 @@ use shoal_api::types::{
     NetworkCreateRequest, ServiceSpec, SimulatedNode, SimulatedPhase, Simulation, SimulationRequest,
 };
 use shoal_compose::{Dialect, StackService};
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use shoal_console::streams::{print, print_formatted};
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
 use crate::flags::duration::PositiveNanoseconds;
 use crate::flags::quantity::{Bytes, NanoCpus};
 use crate::limits::SIMULATED_NODES_MAX;
-use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::stack::FileFlags;
 use label::NodeLabel;

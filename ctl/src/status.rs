@@ -3,15 +3,16 @@
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Problem, ProblemList, SwarmSummary, Timestamp};
+use shoal_console::error::{EXIT_CRITICAL, EXIT_SUCCESS, EXIT_WARNING, Error};
+use shoal_console::human;
+use shoal_console::streams::{print, print_formatted};
+use shoal_console::table::aligned;
 use shoal_syntax::problem::{ProblemState, Severity};
 use time::{OffsetDateTime, UtcOffset};
 
-use crate::error::{EXIT_CRITICAL, EXIT_SUCCESS, EXIT_WARNING, Error};
 use crate::flags::timestamp::unix_timestamp;
 use crate::limits::{STATUS_NAMES_MAX, STATUS_PROBLEMS_IN_FULL};
-use crate::output::console::{print, print_formatted};
-use crate::output::table::aligned;
-use crate::output::{Inspection, decode_for_display, human};
+use crate::output::{Inspection, decode_for_display};
 use crate::system::FormatArgs;
 use crate::transport::Client;
 

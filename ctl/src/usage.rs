@@ -7,9 +7,9 @@ use std::error::Error as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 use shoal_api::types::invalid_enum_message;
+use shoal_console::error::Error;
 use shoal_syntax::human::counted;
 
-use crate::error::Error;
 use crate::failure::CommandError;
 
 /// Returns Docker's error for the command line `words`, or `None` if Docker has no equivalent and clap's error should

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use shoal_api::types::User;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::escape;
+use shoal_console::input::read_text;
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::access::{OidcTrust, Rights, UserRole, WHOLE_SWARM};
 
 use self::context::ContextFlags;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::escape;
-use crate::input::read_text;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
-use crate::output::console::{note, print_line};
 use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 

@@ -15,12 +15,12 @@ use futures_util::{Stream, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
+use shoal_console::error::Error;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
 use tar::{Builder, Header};
 use tokio::sync::mpsc;
 
-use crate::error::Error;
 use crate::limits::{UPLOAD_CHUNK_BYTES, UPLOAD_CHUNKS_MAX};
 use crate::transport::call::Call;
 

@@ -14,10 +14,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, linkat, mkdirat, openat, symlinkat, unlinkat};
 use rustix::io::Errno;
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use tar::{Archive, Entry, EntryType, Header};
-
-use crate::error::Error;
-use crate::output::console::note;
 
 /// Extracts an archive as `name` in `directory`. The name `.` merges its contents into the directory.
 pub(crate) fn extract(archive: impl Read, directory: &Path, name: &str, keep_owners: bool) -> Result<(), Error> {

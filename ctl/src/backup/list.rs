@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Protection, RecoveryPoint, StoredBackup, Timestamp};
+use shoal_console::error::Error;
+use shoal_console::escape;
+use shoal_console::human::age_unix;
+use shoal_console::streams::note;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::{SWARM_PATH, fetch_status, service_path};
-use crate::error::Error;
-use crate::escape;
-use crate::output::console::note;
-use crate::output::human::age_unix;
 use crate::output::{ListFormat, Listing, Row};
 use crate::transport::Client;
 

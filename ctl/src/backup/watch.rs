@@ -1,14 +1,15 @@
 //! Follows a backup, a verification, a restore or a failover until it has ended. Ctrl-C stops only the watch.
 
 use shoal_api::types::{EndedActivity, Protection, RunningActivity};
+use shoal_console::error::{Error, Operation};
+use shoal_console::escape;
+use shoal_console::follow::Follow;
+use shoal_console::human::size;
+use shoal_console::screen::{Line, Screen};
+use shoal_console::streams::{note, print_line};
 
 use super::fetch_status;
-use crate::error::{Error, Operation};
-use crate::escape;
-use crate::follow::{Follow, WaitFlags};
-use crate::output::console::{note, print_line};
-use crate::output::human::size;
-use crate::output::screen::{Line, Screen};
+use crate::flags::WaitFlags;
 use crate::transport::{Call, Client};
 
 /// Makes the call that begins `activity` for the subject at `path`, and prints its result for each slot.

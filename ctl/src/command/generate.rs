@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
-
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::print_bytes;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_bytes;
 
 #[derive(Args, Debug)]
 pub(crate) struct CompletionArgs {

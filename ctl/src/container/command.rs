@@ -1,6 +1,8 @@
 //! The subcommands of `shoal container`.
 
 use clap::{Args, Subcommand};
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::streams::print_formatted;
 
 use super::copy::{CopyArgs, copy};
 use super::create::{ContainerCreateArgs, create};
@@ -10,10 +12,8 @@ use super::list::{ListArgs, list};
 use super::logs::{LogsArgs, logs};
 use super::run::{RunArgs, StartArgs, run, start};
 use super::stats::{StatsArgs, stats};
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::moves::{ContainerMoveArgs, move_container};
 use crate::output::Inspection;
-use crate::output::console::print_formatted;
 use crate::prune::{self, PruneFlags};
 use crate::transport::Client;
 

@@ -11,13 +11,13 @@ use futures_util::TryStreamExt;
 use http_body_util::BodyExt;
 use hyper::{Method, Response};
 use shoal_api::types::PathStat;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_bytes;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::archive::{Packer, extract, upload};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::print_bytes;
 use crate::transport::Client;
 use crate::transport::call::{Call, header_text};
 use crate::transport::stream::next_chunk;

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Args, ValueEnum};
 use shoal_api::types::{ContainerCreateRequest, ContainerCreateResponse};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::reason::ErrorCode;
 
 use super::options::ContainerOptions;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::image::pull_image;
-use crate::output::console::{note, print_line};
-use crate::output::screen::Screen;
 use crate::service::with_tag;
 use crate::transport::Client;
 

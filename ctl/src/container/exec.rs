@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::{ExecCreateRequest, ExecInspect, ExecStartRequest, IdResponse};
+use shoal_console::error::{EXEC, EXIT_SUCCESS, Error};
+use shoal_console::terminal::{size, stdin_is_terminal};
 
 use super::streams::Streams;
-use crate::error::{EXEC, EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
 use crate::flags::pair::{environment, variable};
-use crate::terminal::{size, stdin_is_terminal};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -79,7 +79,7 @@ impl ExecFlags {
             .await?;
         let state: ExecInspect = client.get(format!("/exec/{}/json", created.id), EXEC).fetch().await?;
         match state.exit_code {
-            Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(crate::error::EXIT_FAILED)),
+            Some(code) if !state.running => Ok(u8::try_from(code & 0xff).unwrap_or(shoal_console::error::EXIT_FAILED)),
             // The user detached, and the command keeps running.
             _ if self.tty && self.interactive => Ok(EXIT_SUCCESS),
             _ => Err(Error::Body { action: EXEC, source: "the connection closed before the command exited".into() }),

@@ -4,10 +4,10 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::ContainerWaitResponse;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::CONCURRENT_CONTAINERS_MAX;
-use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

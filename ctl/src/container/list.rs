@@ -2,13 +2,14 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerSummary, PortSummary};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::streams::print_formatted;
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print_formatted;
 use crate::output::port::{Range, collapse_if_long};
-use crate::output::{Listing, Row, human};
+use crate::output::{Listing, Row};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

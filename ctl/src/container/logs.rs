@@ -2,11 +2,11 @@
 
 use clap::Args;
 use shoal_api::types::ContainerInspect;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_bytes;
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::LogFlags;
-use crate::output::console::print_bytes;
 use crate::transport::Client;
 use crate::transport::stream::{Frames, next_chunk};
 

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerCreateRequest, Empty, EndpointIpamConfig, EndpointSettings};
+use shoal_console::error::Error;
 
 use super::options::listed;
 use super::ports::{Ports, exposed, published};
-use crate::error::Error;
 use crate::flags::attachment::{AttachmentError, NetworkFlag};
 use crate::flags::host_entry::{HostEntry, ip_address, search_domain};
 

@@ -8,20 +8,20 @@ use shoal_api::types::{
     ContainerConfig, ContainerCreateRequest, DeviceMapping, DeviceRequest, Empty, HostConfig, LogConfig, MountType,
     RestartPolicyConfig, Ulimit,
 };
+use shoal_console::error::Error;
+use shoal_console::input;
+use shoal_console::terminal::size;
 use shoal_syntax::host_access::Device;
 
 use super::network_options::NetworkOptions;
-use crate::error::Error;
 use crate::flags::capability::normalize;
 use crate::flags::csv::{CsvError, fields, invalid_value, key_value};
 use crate::flags::mount::MountFlag;
 use crate::flags::pair::{Pair, environment, label, labels, log_option, to_map, variable};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::ulimit::UlimitFlag;
-use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::service::HealthFlags;
-use crate::terminal::size;
 use crate::transport::Endpoint;
 
 #[derive(Args, Debug)]

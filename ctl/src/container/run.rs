@@ -4,6 +4,9 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerConfig, ContainerInspect, ContainerWaitResponse};
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, START};
+use shoal_console::streams::{note, print_line};
+use shoal_console::terminal::stdin_is_terminal;
 use shoal_spawn::boxed;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
@@ -11,11 +14,8 @@ use tokio::task::JoinSet;
 use super::create::ContainerCreateArgs;
 use super::lifecycle::{Containers, unless_unchanged};
 use super::streams::Streams;
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, START};
 use crate::failure::FlagError;
 use crate::limits::INTERRUPTS_MAX;
-use crate::output::console::{note, print_line};
-use crate::terminal::stdin_is_terminal;
 use crate::transport::stream::JsonStream;
 use crate::transport::{Client, Endpoint};
 

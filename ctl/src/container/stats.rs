@@ -3,12 +3,13 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::{ContainerStats, ContainerSummary, CpuStats};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::streams::{CLEAR_SCREEN, is_terminal, print_formatted};
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{CONCURRENT_CONTAINERS_MAX, STATS_INTERVAL};
-use crate::output::console::{CLEAR_SCREEN, is_terminal, print_formatted};
 use crate::output::usage_figures::{in_and_out, percent, used_of};
-use crate::output::{Listing, Row, Style, human};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -5,12 +5,12 @@
 
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use shoal_console::error::Error;
+use shoal_console::streams::print_bytes;
+use shoal_console::terminal::{TerminalMode, size};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::error::Error;
-use crate::output::console::print_bytes;
-use crate::terminal::{TerminalMode, size};
 use crate::transport::Client;
 use crate::transport::endpoint::read_hijacked;
 use crate::transport::stdin::stdin;

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, daemon_text};
+use shoal_console::streams::{print, print_formatted};
+use shoal_console::table::aligned;
+use shoal_console::{human, input};
 use shoal_syntax::human::counted;
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error, daemon_text};
 use crate::explain::task_text;
 use crate::failure::{CommandError, FlagError};
-use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::output::console::{print, print_formatted};
-use crate::output::table::aligned;
-use crate::output::{Inspection, decode_for_display, human};
+use crate::output::{Inspection, decode_for_display};
 use crate::service::CreateArgs;
 use crate::transport::Client;
 

@@ -6,12 +6,12 @@ use std::fmt::Write;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{DomainSurvival, Survival};
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use shoal_console::order::natural;
+use shoal_console::streams::{print, print_formatted};
+use shoal_console::table::aligned;
 use shoal_syntax::human::counted;
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
-use crate::output::console::{print, print_formatted};
-use crate::output::order::natural;
-use crate::output::table::aligned;
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 

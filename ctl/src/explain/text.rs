@@ -3,10 +3,9 @@
 use std::fmt::Write;
 
 use shoal_api::types::{NodeFilterResult, ServiceExplanation, TaskExplanation, Timestamp};
+use shoal_console::human;
+use shoal_console::table::aligned;
 use shoal_syntax::human::counted;
-
-use crate::output::human;
-use crate::output::table::aligned;
 
 /// Formats the explanation of a service and its tasks.
 pub(super) fn service_text(explanation: &ServiceExplanation) -> String {

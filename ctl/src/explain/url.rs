@@ -6,13 +6,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use shoal_api::types::RouteList;
+use shoal_console::error::Error;
+use shoal_console::escape;
+use shoal_console::human::timestamp_unix;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use crate::error::Error;
-use crate::escape;
 use crate::limits::DNS_TIMEOUT;
-use crate::output::human::timestamp_unix;
 use crate::route::problems;
 use crate::transport::Client;
 

@@ -1,8 +1,7 @@
 //! Errors for flags: conflicts with each other or with the target object, and invalid pairs and subnets.
 
+use shoal_console::error::{EXIT_FAILED, EXIT_USAGE};
 use shoal_syntax::host_access::HostAccessError;
-
-use crate::error::{EXIT_FAILED, EXIT_USAGE};
 
 /// The reason why a command cannot start. No change has been sent to the daemon.
 #[derive(Debug, thiserror::Error)]

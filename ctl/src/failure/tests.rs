@@ -4,9 +4,9 @@ use std::io;
 
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
+use shoal_console::error::{AddressOrigin, EXEC, FrameError, HostError, Operation};
 
 use super::*;
-use crate::error::{AddressOrigin, EXEC, FrameError, HostError, Operation};
 
 fn io_error(kind: io::ErrorKind) -> io::Error {
     io::Error::new(kind, "the reason")

@@ -5,9 +5,10 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::str::FromStr;
 
-use crate::error::Error;
+use shoal_console::error::Error;
+use shoal_console::input;
+
 use crate::failure::{CommandError, PairError};
-use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::transport::Filters;
 

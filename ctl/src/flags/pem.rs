@@ -2,8 +2,9 @@
 
 use std::fs::File;
 
-use crate::error::reason;
-use crate::input::read_bounded;
+use shoal_console::error::reason;
+use shoal_console::input::read_bounded;
+
 use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 #[derive(Debug, thiserror::Error)]

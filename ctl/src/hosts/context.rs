@@ -1,7 +1,8 @@
 //! Checks and saves the context through which a new swarm is used.
 
+use shoal_console::error::Error;
+
 use super::ssh::Destination;
-use crate::error::Error;
 use crate::transport::host::{DEFAULT_SOCKET, Host, SshHost};
 use crate::transport::{Client, ConfigDir, SwarmContext};
 

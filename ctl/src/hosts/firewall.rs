@@ -4,9 +4,9 @@ use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use shoal_console::error::Error;
 
 use super::ssh::Connection;
-use crate::error::Error;
 
 pub(super) const NODE_PORT: u16 = 2377;
 pub(super) const DATA_PORT: u16 = 4789;

@@ -9,6 +9,8 @@ use futures_util::future::join_all;
 use shoal_api::types::{
     InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SystemInfo,
 };
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print, print_line};
 use shoal_syntax::human::counted;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, FLOATING_ADDRESSES, SSH, WAIT_FOR_VOLUMES};
 
@@ -20,10 +22,8 @@ use super::probe::Target;
 use super::ssh::{Destination, Ssh};
 use super::survey::{Facts, Host};
 use super::{ConfirmFlags, context, list_nodes, set_node, wait_until};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::enum_value::parse_enum;
 use crate::limits::HOSTS_AT_ONCE_MAX;
-use crate::output::console::{note, print, print_line};
 use crate::swarm::limited_logs;
 use crate::transport::select::ConnectionFlags;
 use crate::transport::ssh::quote;

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use shoal_api::types::{LocalNodeState, Node, SystemInfo};
+use shoal_console::error::Error;
 use shoal_syntax::label::SSH;
 
 use super::ssh::{Connection, Destination, Ssh};
-use crate::error::Error;
 use crate::transport::Client;
 
 #[derive(Args, Debug, Default)]

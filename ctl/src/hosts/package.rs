@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use sha2::{Digest, Sha256};
+use shoal_console::error::Error;
+use shoal_console::input;
 
 use super::ssh::{Connection, Session};
-use crate::error::Error;
-use crate::input;
 use crate::limits::{CLIENT_FILE_BYTES_MAX, UPLOAD_CHUNK_BYTES};
 use crate::transport::ssh::quote;
 

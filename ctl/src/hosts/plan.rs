@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use shoal_api::types::{
     ClusterInfo, DoctorCheck, DoctorStatus, LocalNodeState, NetworkResource, Node, NodeRole, SwarmSpec,
 };
+use shoal_console::table::aligned;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH};
 
 use super::addresses::{self, DEFAULT_POOL, Site, Subnet, is_public};
@@ -19,7 +20,6 @@ use super::firewall::{DATA_PORT, Firewall, NODE_PORT, Openings, Port};
 use super::package::version_numbers;
 use super::survey::{Facts, Trial};
 use crate::limits::CLOCK_SKEW_WARNED_SECONDS;
-use crate::output::table::aligned;
 
 /// What the user has asked for.
 #[derive(Debug, Default)]

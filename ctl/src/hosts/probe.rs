@@ -11,6 +11,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -18,9 +20,7 @@ use tokio::time::timeout;
 use super::firewall::Port;
 use super::package::Upload;
 use super::ssh::{Connection, Session, allow_many_files};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{HOST_OUTPUT_BYTES_MAX, PROBE_RESEND_INTERVAL, PROBE_TIMEOUT};
-use crate::output::console::print_line;
 use crate::transport::stdin::stdin;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
 use shoal_syntax::label::{self, MAINTENANCE, REBOOT_FROM};
 use shoal_syntax::reason::READY_TO_REBOOT;
@@ -19,9 +21,7 @@ use super::rolling::{RollingFlags, Rollout, interruptible};
 use super::spare::{Restart, Snapshot, absence, is_in_maintenance};
 use super::ssh::Connection;
 use super::{list_nodes, set_node};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{HOST_OUTPUT_BYTES_MAX, REBALANCE_QUIET};
-use crate::output::console::{note, print_line};
 use crate::transport::Client;
 use crate::transport::ssh::quote;
 

@@ -9,15 +9,15 @@ use shoal_api::types::{
     ContainerSummary, DiskUsage, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task,
     Volume, VolumeRecord,
 };
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 
 use super::locate::LocateFlags;
 use super::spare::writes_to_host;
 use super::ssh::{Connection, Ssh};
 use super::{context, list_nodes, list_tasks, set_node, wait_until};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::follow::WaitFlags;
+use crate::flags::WaitFlags;
 use crate::node::{describe_record, fetch_records, resolve, wait_for_drain};
-use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 const ACTION: &str = "retire the node";

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_api::types::{
     Mount, MountType, Node, NodeAvailability, NodeState, Reachability, Service, ServiceLoss, Survival, Task,
 };
+use shoal_console::error::Error;
+use shoal_console::order::natural;
 use shoal_syntax::human::counted;
 use shoal_syntax::label::{HOME, MAINTENANCE};
-
-use crate::error::Error;
-use crate::output::order::natural;
 
 /// Whether the whole host restarts, or only its daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

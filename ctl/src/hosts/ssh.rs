@@ -4,10 +4,8 @@
 //! the end of its input, so it cannot outlive this process. Only one login at a time may prompt, and host keys are
 //! checked as the user's configuration says.
 
-use std::fmt;
 use std::fs::DirBuilder;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
@@ -15,16 +13,17 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
+use std::{fmt, io};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
+use shoal_console::error::{Error, HostError, reason};
+use shoal_console::input::read_hidden;
+use shoal_console::streams::note;
+use shoal_console::terminal::stdin_is_terminal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::error::{Error, HostError, reason};
-use crate::input::read_hidden;
 use crate::limits::{CONCURRENT_LOGINS_MAX, HOST_FILES_MAX, HOST_OUTPUT_BYTES_MAX, MANAGER_TIMEOUT};
-use crate::output::console::note;
-use crate::terminal::stdin_is_terminal;
 use crate::transport::host::{Host, SshHost};
 use crate::transport::ssh::{self, DOCKER, RootShell, SHOAL, SshStream, Sudo};
 use crate::transport::{Client, ConfigDir, Endpoint};

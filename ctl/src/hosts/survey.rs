@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::UNIX_EPOCH;
 
 use shoal_api::types::{DoctorCheck, DoctorReport, LocalNodeState, SwarmInfo, SystemInfo};
+use shoal_console::error::Error;
 
 use super::addresses::{Subnet, is_public};
 use super::firewall::{self, Firewall, Port};
 use super::package::{Packages, Upload};
 use super::probe::{Prober, Target};
 use super::ssh::{Connection, Destination, Ssh};
-use crate::error::Error;
 use crate::limits::CONNECT_TIMEOUT;
 use crate::transport::Client;
 use crate::transport::ssh::quote;

@@ -7,15 +7,15 @@ use std::os::unix::fs::DirBuilderExt;
 
 use clap::Args;
 use futures_util::StreamExt;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 use shoal_fs::chain;
 use time::OffsetDateTime;
 
 use super::package::{PackageFlags, Packages, Upload, version_numbers};
 use super::rolling::{Host, RollingFlags, Rollout};
 use super::spare::{Restart, Snapshot};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::CONCURRENT_LOGINS_MAX;
-use crate::output::console::print_line;
 use crate::swarm::save_backup;
 use crate::transport::Client;
 

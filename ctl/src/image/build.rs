@@ -12,6 +12,10 @@ use clap::Args;
 use serde_json::json;
 use shoal_api::types::ProgressMessage;
 use shoal_compose::Build;
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::{print_bytes, print_error_bytes, print_line};
+use shoal_console::{escape, input};
 use shoal_syntax::human::byte_size;
 
 use super::build_context::Context;
@@ -19,18 +23,14 @@ use super::build_session::Session;
 use super::progress::{failure, show};
 use super::publish;
 use crate::archive::upload;
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
 use crate::flags::csv::{CsvError, fields, invalid_value, key_value, required};
 use crate::flags::host_entry::HostEntry;
 use crate::flags::pair::{Pair, label, to_map, variable, with_inherited_value};
 use crate::limits::BUILD_SECRETS_BYTES_MAX;
-use crate::output::console::{print_bytes, print_error_bytes, print_line};
-use crate::output::screen::Screen;
 use crate::transport::call::Call;
 use crate::transport::stream::JsonStream;
 use crate::transport::{Client, registry_auth};
-use crate::{escape, input};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct BuildArgs {

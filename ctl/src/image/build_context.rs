@@ -8,11 +8,11 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use shoal_console::error::Error;
+use shoal_console::input::{self, read_bounded};
 use shoal_syntax::dockerignore::{self, Matcher};
 
 use crate::archive::Packer;
-use crate::error::Error;
-use crate::input::{self, read_bounded};
 use crate::limits::SPEC_BYTES_MAX;
 use crate::stack::STAGING_PREFIX;
 

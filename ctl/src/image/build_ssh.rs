@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 
 use bytes::Bytes;
 use futures_util::{SinkExt, Stream, StreamExt, stream};
+use shoal_console::error::Error;
 use tokio::io::AsyncRead;
 use tokio::net::UnixStream;
 use tokio_util::codec::LengthDelimitedCodec;
 
-use crate::error::Error;
 use crate::limits::SSH_AGENT_MESSAGE_BYTES_MAX;
 
 #[derive(Debug)]

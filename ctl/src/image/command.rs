@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::ImageDeleteItem;
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::streams::{print_formatted, print_line};
 
 use super::build::{BuildArgs, build};
 use super::fetch::{LoadArgs, PullArgs, load, pull};
 use super::list::{ImageListArgs, list};
 use super::publish::{PushArgs, SaveArgs, TagArgs, push, save, tag};
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::output::Inspection;
-use crate::output::console::{print_formatted, print_line};
 use crate::prune::{self, BuilderPruneArgs, ImagePruneArgs};
 use crate::transport::Client;
 

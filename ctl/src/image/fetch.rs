@@ -7,15 +7,15 @@ use clap::Args;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::{is_terminal, print_line};
 use shoal_syntax::reference::Parts;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use super::progress::show_progress;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
-use crate::output::console::{is_terminal, print_line};
-use crate::output::screen::Screen;
 use crate::service::with_tag;
 use crate::transport::call::RequestBody;
 use crate::transport::stdin::stdin;

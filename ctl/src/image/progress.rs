@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 use shoal_api::types::ProgressMessage;
+use shoal_console::error::Error;
+use shoal_console::human::size;
+use shoal_console::screen::{Line, Screen};
 
-use crate::error::Error;
-use crate::output::human::size;
-use crate::output::screen::{Line, Screen};
 use crate::transport::call::Call;
 use crate::transport::stream::JsonStream;
 

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use hyper::body::Incoming;
+use shoal_console::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::{is_terminal, print_bytes, print_line};
 use shoal_fs::{AtomicFile, Durability};
 use shoal_syntax::reference::{Parts, is_reference};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::fetch::split;
 use super::progress::follow_progress;
-use crate::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error};
-use crate::output::console::{is_terminal, print_bytes, print_line};
-use crate::output::screen::Screen;
 use crate::transport::stream::next_chunk;
 use crate::transport::{Client, registry_auth};
 

@@ -5,13 +5,13 @@ use std::io;
 
 use serde::Serialize;
 use shoal_api::types::{Base64Bytes, SecretSpec};
+use shoal_console::error::Error;
 use tokio::io::AsyncWriteExt;
 
 use super::groups::Group;
 use super::inventory::Inventory;
 use super::obstacles::Findings;
 use super::translate::{self, Translator};
-use crate::error::Error;
 use crate::hosts::{Host, Session};
 
 struct Admission<'a> {

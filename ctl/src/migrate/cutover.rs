@@ -12,15 +12,16 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use shoal_console::error::Error;
+use shoal_console::streams::{note, print, print_line};
+use shoal_console::table::aligned;
+
 use super::fleet::Fleet;
 use super::groups::Group;
 use super::inventory::Inventory;
 use super::state::{self, Record};
 use super::step::{Phase, System};
 use super::translate::Translator;
-use crate::error::Error;
-use crate::output::console::{note, print, print_line};
-use crate::output::table::aligned;
 use driver::Driver;
 use members::Members;
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use shoal_api::types::{LocalNodeState, SystemInfo};
+use shoal_console::error::Error;
+use shoal_console::streams::{note, print_line};
 
 use super::fleet::Fleet;
 use super::groups::{self, Group};
@@ -11,9 +13,7 @@ use super::inventory::Inventory;
 use super::obstacles::Findings;
 use super::settings::SOCKET_MARKER;
 use super::{cutover, objects, secrets, state};
-use crate::error::Error;
 use crate::hosts::{Host, confirm};
-use crate::output::console::{note, print_line};
 use crate::transport::ssh::{DOCKER, quote};
 
 /// The mask keeps an upgrade of Docker's package from starting it. A unit in /etc/systemd/system cannot be masked.

@@ -2,9 +2,9 @@
 
 use futures_util::future::join_all;
 use shoal_api::types::{LocalNodeState, Node, SystemInfo};
+use shoal_console::error::Error;
 use shoal_syntax::label::SSH;
 
-use crate::error::Error;
 use crate::hosts::{Destination, Host, LocateFlags, Ssh, list_nodes};
 use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::transport::Client;

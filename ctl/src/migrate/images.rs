@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 
 use futures_util::future::{join_all, try_join_all};
 use shoal_api::types::{ImageInspect, ImageSummary, Platform};
+use shoal_console::error::Error;
+use shoal_console::human::short_id;
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 
 use super::fleet::Fleet;
 use super::inventory::{DockerHost, Inventory};
 use super::translate::Translator;
-use crate::error::Error;
 use crate::hosts::Host;
 use crate::image::pull_image;
-use crate::output::console::note;
-use crate::output::human::short_id;
-use crate::output::screen::Screen;
 use crate::service::with_tag;
 use crate::transport::ssh::{DOCKER, SHOAL, quote};
 

@@ -8,9 +8,9 @@ use shoal_api::types::{
     ClusterInfo, Config, ContainerInspect, ContainerSummary, ImageSummary, MountPoint, NetworkResource, Node, Secret,
     Service, SystemInfo, Task, TaskState, Volume, VolumeListResponse,
 };
+use shoal_console::error::Error;
 
 use super::fleet::Fleet;
-use crate::error::Error;
 use crate::hosts::{Host, list_nodes};
 use crate::transport::{Client, Filters};
 

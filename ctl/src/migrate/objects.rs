@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{Config, NetworkResource, Secret, Timestamp};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 
 use super::fleet::Fleet;
 use super::inventory::Inventory;
 use super::translate::{self, Translator};
 use super::{StartArgs, images, secrets};
-use crate::error::Error;
 use crate::hosts::list_nodes;
-use crate::output::console::note;
 use crate::transport::{Client, registry_auth};
 
 pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, args: &StartArgs) -> Result<Translator, Error> {

@@ -8,15 +8,15 @@ use std::path::Path;
 use shoal_api::types::{
     ContainerInspect, LocalNodeState, MountPoint, MountType, NodeState, ServiceSpec, TaskState, UpdateState,
 };
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_syntax::human::byte_size;
 
 use super::groups::{Group, GroupService, is_anonymous, uncopied_volumes};
 use super::images;
 use super::inventory::{DockerHost, DockerService, DockerTask, Inventory};
 use super::translate::{BRIDGE_NAME, constrained_node};
-use crate::error::Error;
 use crate::limits::UNCOPIED_BYTES_WARNED;
-use crate::output::console::note;
 
 /// The subjects of each problem and its fix. `true` marks an obstacle, and `false` a warning.
 #[derive(Debug, Default)]

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
 use shoal_api::types::SwarmSpec;
+use shoal_console::error::Error;
+use shoal_console::streams::{note, print_line};
+use shoal_console::table::aligned;
 use shoal_syntax::human::{byte_size, counted};
 
 use super::fleet::Fleet;
@@ -13,11 +16,8 @@ use super::settings::{self, Settings};
 use super::state::{self, Lock, Record};
 use super::step::Phase;
 use super::{StartArgs, admission, obstacles, secrets};
-use crate::error::Error;
 use crate::hosts::{Run, Ssh, Takeover, asks, confirm};
 use crate::limits::{HANDOVER_SECONDS, STOP_GRACE_SECONDS};
-use crate::output::console::{note, print_line};
-use crate::output::table::aligned;
 
 /// A plan without obstacles.
 pub(super) struct Plan<'a> {

@@ -10,14 +10,14 @@ use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use shoal_api::types::{Base64Bytes, ImageInspect, NodeAvailability, NodeRole, Secret, SecretSpec, Task, TaskState};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 
 use super::fleet::Fleet;
 use super::inventory::Inventory;
 use super::obstacles::Findings;
-use crate::error::Error;
 use crate::hosts::{Host, wait_until};
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
-use crate::output::console::note;
 use crate::transport::ssh::DOCKER;
 use crate::transport::{Client, Filters};
 
@@ -80,7 +80,7 @@ pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, files: &Files) ->
             continue;
         }
         let file = files.iter().find(|(name, _)| *name == secret.spec.name);
-        let data = file.map(|(_, path)| crate::input::read(path, SECRET_OR_CONFIG_BYTES_MAX)).transpose()?;
+        let data = file.map(|(_, path)| shoal_console::input::read(path, SECRET_OR_CONFIG_BYTES_MAX)).transpose()?;
         create(fleet.shoal()?, secret, data.unwrap_or_default()).await?;
     }
     if unread.is_empty() {

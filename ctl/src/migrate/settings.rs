@@ -3,13 +3,13 @@
 use futures_util::future::try_join_all;
 use serde_json::{Map, Value, json};
 use shoal_api::types::Plugin;
+use shoal_console::error::Error;
 use shoal_syntax::human::byte_size;
 
 use super::groups::Group;
 use super::images;
 use super::inventory::{DockerHost, Inventory};
 use super::obstacles::Findings;
-use crate::error::Error;
 use crate::hosts::{Host, Subnet};
 use crate::limits::DISK_RESERVE_BYTES;
 use crate::transport::ssh::quote;

@@ -8,12 +8,12 @@ use futures_util::future::{LocalBoxFuture, select_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Config, ConfigSpec, RestartPolicyConfig, TaskState};
+use shoal_console::error::Error;
 
 use super::fleet::Fleet;
 use super::groups::Group;
 use super::inventory::Inventory;
 use super::step::Phase;
-use crate::error::Error;
 use crate::hosts::{Host, Session};
 use crate::transport::Filters;
 

@@ -9,11 +9,11 @@ use shoal_api::types::{
     ContainerCreateRequest, ContainerInspect, Ipam, Mount, MountType, NetworkCreateRequest, NetworkResource,
     NetworkingConfig, Platform, PublishMode, Service, ServiceSpec,
 };
+use shoal_console::human::short_id;
 use shoal_syntax::label::{COMPLETED, STOPPED};
 
 use super::groups::{is_anonymous, is_predefined};
 use super::inventory::Inventory;
-use crate::output::human::short_id;
 use crate::transport::registry_auth::registry_of;
 
 /// Docker's own bookkeeping, and the name of an interface that Docker still has.

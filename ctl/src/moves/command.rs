@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::Move;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 
 use super::list::{ListArgs, list};
 use super::watch::follow;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::follow::WaitFlags;
+use crate::flags::WaitFlags;
 use crate::node::resolve;
-use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::Move;
+use shoal_console::error::Error;
+use shoal_console::human::age_unix;
+use shoal_console::streams::print_formatted;
 use time::OffsetDateTime;
 
 use super::status::{copied, phase_name};
-use crate::error::Error;
-use crate::output::console::print_formatted;
-use crate::output::human::age_unix;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 

@@ -1,8 +1,7 @@
 //! The words for a move's phase and progress.
 
 use shoal_api::types::{Move, MovePhase};
-
-use crate::output::human::size;
+use shoal_console::human::size;
 
 pub(super) fn phase_name(phase: MovePhase) -> &'static str {
     match phase {

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use shoal_api::types::{Move, MovePhase};
+use shoal_console::error::{Error, Operation};
+use shoal_console::escape;
+use shoal_console::follow::Follow;
+use shoal_console::screen::{Line, Screen};
+use shoal_console::streams::{note, print_line};
 use tokio::time::Instant;
 
 use super::list::fetch_moves;
 use super::status::{copied, phase_name};
-use crate::error::{Error, Operation};
-use crate::escape;
-use crate::follow::{Follow, WaitFlags};
+use crate::flags::WaitFlags;
 use crate::limits::{MOVE_CLEANUP_WAIT, MOVE_OBSTACLE_WAIT};
-use crate::output::console::{note, print_line};
-use crate::output::screen::{Line, Screen};
 use crate::transport::Client;
 
 /// Prints the IDs of new moves and, unless detached, waits for them. Fails if one of them does not succeed.

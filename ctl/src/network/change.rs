@@ -2,12 +2,12 @@
 
 use clap::{ArgAction, Args};
 use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{confirmed, print_line};
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
 use crate::flags::pair::{Filter, Pair, label, to_filters, to_map};
 use crate::flags::subnets::SubnetFlags;
-use crate::output::console::{confirmed, print_line};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]
@@ -83,7 +83,7 @@ pub(super) async fn create(args: NetworkCreateArgs, client: &Client) -> Result<u
     let call = client.post("/networks/create", "create the network");
     let created: NetworkCreateResponse = call.json(&args.into_request()?).fetch().await?;
     if !created.warning.is_empty() {
-        crate::output::console::note(&created.warning);
+        shoal_console::streams::note(&created.warning);
     }
     print_line(&created.id)?;
     Ok(EXIT_SUCCESS)

@@ -2,15 +2,16 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::NetworkResource;
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::streams::print_formatted;
 
 use super::change::{NetworkCreateArgs, NetworkPruneArgs, NetworkRemoveArgs, create, prune, remove};
 use super::connection::{NetworkConnectArgs, NetworkDisconnectArgs, connect, disconnect};
 use super::verify::{NetworkVerifyArgs, verify};
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::ListFlags;
-use crate::output::console::print_formatted;
-use crate::output::order::natural;
-use crate::output::{Inspection, Listing, Row, human};
+use crate::output::{Inspection, Listing, Row};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]

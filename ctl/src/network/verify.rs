@@ -2,10 +2,10 @@
 
 use clap::Args;
 use shoal_api::types::HostVerification;
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use shoal_console::order::natural;
+use shoal_console::streams::print_formatted;
 
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
-use crate::output::console::print_formatted;
-use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 

@@ -2,17 +2,17 @@
 
 use clap::Args;
 use shoal_api::types::{Move, Node, NodeAvailability, NodeRole, NodeSpec};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 
 use super::drain::wait_for_drain;
 use super::name::resolve;
 use super::volumes::drain_warning;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
+use crate::flags::WaitFlags;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, to_map};
-use crate::follow::WaitFlags;
 use crate::moves::follow;
-use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::NodeRole;
+use shoal_console::error::Error;
 
 use super::change::{UpdateArgs, change_roles, update};
 use super::list::list;
 use super::remove::{RemoveArgs, remove};
 use super::show::{InspectArgs, TasksArgs, inspect, tasks};
 use super::stats::{NodeStatsArgs, stats};
-use crate::error::Error;
 use crate::flags::ListFlags;
 use crate::hosts::{AddArgs, RebootArgs, RetireArgs, add, reboot, retire};
 use crate::transport::Client;

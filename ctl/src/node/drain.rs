@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{FloatingStatus, Node, NodeState, Task, TaskState};
+use shoal_console::error::{Error, Operation, daemon_text};
+use shoal_console::follow::Follow;
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 use tokio::time::Instant;
 
-use crate::error::{Error, Operation, daemon_text};
-use crate::follow::Follow;
 use crate::limits::{FAILURES_MAX, STABLE_FOR};
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::transport::{Client, Filters};
 
 /// The state of a drain at one poll.

@@ -1,11 +1,11 @@
 //! `shoal node ls`.
 
 use shoal_api::types::{Node, NodeAvailability, NodeState, Reachability, SystemInfo, TlsInfo};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::order::natural;
+use shoal_console::streams::{note, print_formatted};
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
-use crate::output::console::{note, print_formatted};
-use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 

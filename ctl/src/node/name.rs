@@ -1,8 +1,8 @@
 //! Resolves a node name given on the command line, including `self`.
 
 use shoal_api::types::SystemInfo;
+use shoal_console::error::Error;
 
-use crate::error::Error;
 use crate::transport::Client;
 
 /// Resolves `self` to the ID of the daemon's own node. Other names are returned unchanged.

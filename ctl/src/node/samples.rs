@@ -8,10 +8,11 @@ use std::time::Instant;
 
 use clap::Args;
 use shoal_api::types::{NodeStats, SwarmStats};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::limits::TRANSIENT_ERROR_TIMEOUT;
+use shoal_console::streams::{CLEAR_SCREEN, is_terminal, note, print_formatted};
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::limits::{STATS_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
-use crate::output::console::{CLEAR_SCREEN, is_terminal, note, print_formatted};
+use crate::limits::STATS_INTERVAL;
 use crate::output::{Listing, Style};
 use crate::transport::call::Call;
 

@@ -8,12 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::human;
+use shoal_console::streams::{print, print_formatted};
 
 use super::list::{availability, manager, state};
 use super::name::resolve;
-use crate::error::{EXIT_SUCCESS, Error, try_each};
-use crate::output::console::{print, print_formatted};
-use crate::output::{Inspection, decode_for_display, human};
+use crate::output::{Inspection, decode_for_display};
 use crate::service::{TaskListFlags, render_tasks};
 use crate::transport::{Client, Filters};
 

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use shoal_console::error::Error;
 
 use super::name::resolve;
 use super::samples::{SampleFlags, Samples};
-use crate::error::Error;
 use crate::output::usage_figures::{UNKNOWN, percent, used_of};
 use crate::output::{Listing, Row};
 use crate::transport::Client;

@@ -1,8 +1,8 @@
 //! Reads the managers' volume records for the commands that take a node out of service, and warns about a drain.
 
 use shoal_api::types::{Move, Node, VolumeRecord};
+use shoal_console::error::Error;
 
-use crate::error::Error;
 use crate::limits::DRAIN_VOLUMES_LISTED_MAX;
 use crate::transport::Client;
 

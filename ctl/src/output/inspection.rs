@@ -4,10 +4,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::ser::{PrettyFormatter, Serializer};
+use shoal_console::error::Error;
+use shoal_console::escape;
 
 use super::template::Template;
-use crate::error::Error;
-use crate::escape;
 use crate::failure::TemplateError;
 
 /// The output format for inspected objects. A template is parsed before any API request, so that an invalid one fails

@@ -1,10 +1,10 @@
 //! The flags of a list that needs only a format.
 
 use clap::Args;
+use shoal_console::error::Error;
+use shoal_console::streams::print_formatted;
 
-use super::console::print_formatted;
 use super::{Listing, Style};
-use crate::error::Error;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListFormat {

@@ -4,10 +4,10 @@
 //! to text, so the same rows serve all four formats.
 
 use serde_json::{Map, Value};
+use shoal_console::escape;
+use shoal_console::table::{aligned, aligned_verbatim};
 
-use super::table::{aligned, aligned_verbatim};
 use super::template::Template;
-use crate::escape;
 use crate::failure::TemplateError;
 
 /// One column of a list: the placeholder and the header above it.

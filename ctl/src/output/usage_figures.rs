@@ -1,6 +1,6 @@
 //! The figures that `stats`, `service stats` and `node stats` have in common, in Docker's formats.
 
-use super::human;
+use shoal_console::human;
 
 /// Printed in place of an unknown value.
 pub(crate) const UNKNOWN: &str = "--";

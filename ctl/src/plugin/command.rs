@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use shoal_api::types::Plugin;
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::streams::{print_formatted, print_line};
 
 use super::list::{ListArgs, list};
 use super::transfer::{CreateArgs, InstallArgs, UpgradeArgs, create, install, push, upgrade};
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::output::Inspection;
-use crate::output::console::{print_formatted, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::Plugin;
+use shoal_console::error::Error;
+use shoal_console::human::{ellipsis, short_id};
+use shoal_console::order::natural;
+use shoal_console::streams::print_formatted;
 
-use crate::error::Error;
 use crate::flags::ListFlags;
-use crate::output::console::print_formatted;
-use crate::output::human::{ellipsis, short_id};
-use crate::output::order::natural;
 use crate::output::{Listing, Row};
 use crate::transport::Client;
 

@@ -7,14 +7,14 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use shoal_api::types::{Plugin, PluginPrivilege};
+use shoal_console::error::Error;
+use shoal_console::screen::Screen;
+use shoal_console::streams::{agrees, print_error_line, print_line};
 use shoal_syntax::dockerignore::Matcher;
 
 use crate::archive::{Packer, upload};
-use crate::error::Error;
 use crate::image::show_progress;
-use crate::output::console::{agrees, print_error_line, print_line};
 use crate::output::reference::familiar;
-use crate::output::screen::Screen;
 use crate::service::with_tag;
 use crate::transport::call::Call;
 use crate::transport::{Client, registry_auth};

@@ -16,16 +16,16 @@ use clap::Args;
 use serde_json::{Value, json};
 use shoal_compose as compose;
 use shoal_compose::STACK_LABEL;
+use shoal_console::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
+use shoal_console::input;
+use shoal_console::streams::{note, print};
 use shoal_syntax::label::{ROUTE, ROUTE_BASIC_AUTH};
 
 use self::config::{Config, Service, Settings};
 use self::middleware::Route;
 use self::router::Router;
-use crate::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
 use crate::failure::CommandError;
-use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::output::console::{note, print};
 use crate::stack::read_document;
 use crate::transport::Client;
 

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{AccessLogEntry, AccessLogRequest, AccessLogSelection, ProxyNode, Timestamp};
+use shoal_console::error::Error;
+use shoal_console::escape;
+use shoal_console::streams::{note, print_formatted};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::Error;
-use crate::escape;
 use crate::failure::FlagError;
 use crate::flags::timestamp::unix_timestamp;
 use crate::limits::ACCESS_LOG_INTERVAL;
-use crate::output::console::{note, print_formatted};
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::{RoutePause, ServiceUpdateResponse};
+use shoal_console::error::Error;
+use shoal_console::escape;
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::duration;
 
-use crate::error::Error;
-use crate::escape;
-use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

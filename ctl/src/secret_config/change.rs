@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use shoal_api::types::{Driver, SecretSpec, UpperIdResponse};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::input;
+use shoal_console::streams::print_line;
 
 use super::kind::Kind;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::{CommandError, FlagError};
 use crate::flags::pair::{Pair, label, to_map};
-use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
-use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

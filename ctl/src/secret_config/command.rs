@@ -1,12 +1,12 @@
 //! The subcommands of `shoal secret` and `shoal config`.
 
 use clap::Subcommand;
+use shoal_console::error::Error;
 
 use super::change::{ConfigArgs, RemoveArgs, SecretArgs, create_config, create_secret, remove};
 use super::kind::Kind;
 use super::show::{InspectArgs, inspect, list};
 use super::update::{UpdateArgs, update};
-use crate::error::Error;
 use crate::flags::ListFlags;
 use crate::transport::Client;
 

@@ -5,14 +5,15 @@ use std::fmt::{self, Write};
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Config, Secret};
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::streams::{print, print_formatted};
 use time::OffsetDateTime;
 
 use super::kind::Kind;
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::ListFlags;
-use crate::output::console::{print, print_formatted};
-use crate::output::order::natural;
-use crate::output::{Inspection, Listing, Row, decode_for_display, human};
+use crate::output::{Inspection, Listing, Row, decode_for_display};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::{Secret, SecretSpec, Service};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::label::SCHEDULE;
 
 use super::change::content;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::follow::WaitFlags;
-use crate::output::console::{note, print_line};
+use crate::flags::WaitFlags;
 use crate::service::{UpdateOptions, fetch, send, watch_without_progress};
 use crate::transport::Client;
 

@@ -1,9 +1,9 @@
 //! The API calls that read a service and submit its updated spec.
 
 use shoal_api::types::{Service, ServiceSpec, ServiceUpdateResponse};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 
-use crate::error::Error;
-use crate::output::console::note;
 use crate::transport::{Client, registry_auth};
 
 /// Options for a service update request.

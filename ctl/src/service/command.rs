@@ -2,6 +2,8 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 
 use super::api::{self, UpdateOptions, fetch, send};
 use super::copy::{ServiceCopyArgs, copy};
@@ -20,11 +22,8 @@ use super::tasks::{TasksArgs, tasks};
 use super::update::{UpdateArgs, update};
 use super::watch::watch_for;
 use crate::backup::{FailoverArgs, failover};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::flags::ListFlags;
-use crate::follow::WaitFlags;
+use crate::flags::{ListFlags, WaitFlags};
 use crate::moves::{ServiceMoveArgs, move_task};
-use crate::output::console::{note, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]

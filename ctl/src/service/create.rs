@@ -9,6 +9,8 @@ use shoal_api::types::{
     GenericResource, Limit, Placement, PlacementPreference, Privileges, ReplicatedJob, ReplicatedService,
     ResourceRequirements, Resources, ServiceCreateResponse, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, Ulimit,
 };
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::host_access::Device;
 use shoal_values::host_access::merge_devices;
 
@@ -16,7 +18,6 @@ use super::flags::{ScaleFlags, SharedFlags};
 use super::host_access::check_host_access;
 use super::references;
 use super::watch::watch;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::flags::capability;
@@ -26,7 +27,6 @@ use crate::flags::pair::{Pair, environment, label, to_map, variable};
 use crate::flags::placement::{GenericAmount, SpreadFlag};
 use crate::flags::publish::PublishedPorts;
 use crate::flags::ulimit::UlimitFlag;
-use crate::output::console::{note, print_line};
 use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug, Default)]

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::{Service, TaskEndpoint};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::streams::print_formatted;
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::print_formatted;
-use crate::output::order::natural;
-use crate::output::{Listing, Row, Style, human};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

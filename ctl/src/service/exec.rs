@@ -1,10 +1,10 @@
 //! `shoal service exec`: runs `exec` in the container of a task. The manager forwards it to the task's node.
 
 use clap::Args;
+use shoal_console::error::Error;
 
 use super::selector::Selection;
 use crate::container::ExecFlags;
-use crate::error::Error;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

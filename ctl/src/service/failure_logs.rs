@@ -1,12 +1,12 @@
 //! Shows the log tail of the task whose failure ended a deployment.
 
 use shoal_api::types::{Service, Task, TaskState};
+use shoal_console::error::Error;
+use shoal_console::human::short_id;
+use shoal_console::streams::note;
 
 use super::api::fetch;
-use crate::error::Error;
 use crate::limits::FAILURE_LOG_LINES;
-use crate::output::console::note;
-use crate::output::human::short_id;
 use crate::transport::stream::{Frames, next_chunk};
 use crate::transport::{Client, Filters};
 

@@ -4,12 +4,12 @@
 use clap::Args;
 use shoal_api::types::{EndpointMode, FailureAction, RestartCondition, UpdateOrder};
 
+use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, log_option};
 use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::shell_split::ShellWords;
-use crate::follow::WaitFlags;
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct SharedFlags {

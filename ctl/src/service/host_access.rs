@@ -1,9 +1,9 @@
 //! Checks that the daemon applies the labels for privileged mode, devices and the size of `/dev/shm`.
 
 use shoal_api::types::{ServiceSpec, SystemInfo};
+use shoal_console::error::Error;
 use shoal_syntax::host_access::HostAccess;
 
-use crate::error::Error;
 use crate::failure::FlagError;
 use crate::transport::Client;
 

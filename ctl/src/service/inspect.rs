@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::escape;
+use shoal_console::streams::{print, print_formatted};
 
 use super::pretty::pretty;
-use crate::error::{EXIT_SUCCESS, Error, try_each};
-use crate::escape;
 use crate::failure::FlagError;
-use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 

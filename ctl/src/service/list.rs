@@ -1,13 +1,14 @@
 //! `shoal service ls`.
 
 use shoal_api::types::{Service, ServiceMode};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::streams::print_formatted;
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
-use crate::output::console::print_formatted;
-use crate::output::order::natural;
 use crate::output::reference::familiar;
-use crate::output::{Listing, Row, Style, human, port};
+use crate::output::{Listing, Row, Style, port};
 use crate::transport::{Client, Filters};
 
 pub(super) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error> {

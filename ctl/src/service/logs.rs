@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{Node, Service, Task};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::escape;
+use shoal_console::human::short_id;
+use shoal_console::streams::print_bytes;
 use time::OffsetDateTime;
 
 use super::tasks::slot_or_node;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::escape;
 use crate::failure::FlagError;
 use crate::flags::LogFlags;
-use crate::output::console::print_bytes;
-use crate::output::human::short_id;
 use crate::transport::Client;
 use crate::transport::stream::{Channel, Frames, next_chunk};
 

@@ -14,17 +14,18 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::limits::POLL_INTERVAL;
+use shoal_console::streams::{note, print_error_bytes, print_line};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 
 use super::selector::{RunningTask, Selection};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
 use crate::flags::port_mapping::{PortMapping, port_mapping};
-use crate::limits::{FORWARD_BUFFER_BYTES, FORWARD_CHECK_INTERVAL, FORWARDED_CONNECTIONS_MAX, POLL_INTERVAL};
-use crate::output::console::{note, print_error_bytes, print_line};
+use crate::limits::{FORWARD_BUFFER_BYTES, FORWARD_CHECK_INTERVAL, FORWARDED_CONNECTIONS_MAX};
 use crate::transport::Client;
 use crate::transport::endpoint::read_hijacked;
 

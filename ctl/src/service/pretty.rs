@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use shoal_api::types::{MountType, PublishMode, Service, Ulimit, UpdateConfig, UpdateStatus};
+use shoal_console::human;
 use shoal_syntax::host_access::HostAccess;
 
 use super::list::mode;
 use crate::flags::duration::Nanoseconds;
-use crate::output::human;
 use crate::output::port::{Range, collapse_if_long, protocol};
 
 /// Formats a service in Docker's layout. `networks` maps network IDs to names.

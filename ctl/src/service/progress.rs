@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateState};
+use shoal_console::error::daemon_text;
+use shoal_console::human::{ellipsis, short_id};
+use shoal_console::screen::{COUNTDOWN, Line};
 use shoal_syntax::human::counted;
 use shoal_syntax::label;
 use shoal_syntax::reason::UpdateReason;
 
-use crate::error::daemon_text;
 use crate::limits::{FAILURES_MAX, PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX, STABLE_FOR};
-use crate::output::human::{ellipsis, short_id};
-use crate::output::screen::{COUNTDOWN, Line};
 
 /// The state of a service at one poll.
 #[derive(Debug)]

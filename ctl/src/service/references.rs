@@ -7,13 +7,13 @@ use shoal_api::types::{
     Config, ConfigReference, ContainerSpec, DistributionInspect, FileTarget, NetworkAttachmentConfig, NetworkResource,
     OciPlatform, Placement, Platform, Secret, SecretReference, ServiceSpec,
 };
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 
 use super::flags::RegistryFlags;
 use super::spec::container;
-use crate::error::Error;
 use crate::failure::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
-use crate::output::console::note;
 use crate::transport::{Client, Filters, registry_auth};
 
 /// Returns the ID of a swarm-scoped network.

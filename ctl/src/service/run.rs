@@ -5,14 +5,14 @@
 
 use clap::Args;
 use shoal_api::types::{OneOffSpec, Task, TaskState, UpperIdResponse};
+use shoal_console::error::{EXIT_INTERRUPTED, Error, START};
+use shoal_console::limits::POLL_INTERVAL;
+use shoal_console::streams::note;
 use tokio::signal::ctrl_c;
 use tokio::time::sleep;
 
 use crate::container::{check_terminal, run_one_off};
-use crate::error::{EXIT_INTERRUPTED, Error, START};
 use crate::flags::pair::{variable, with_inherited_value};
-use crate::limits::POLL_INTERVAL;
-use crate::output::console::note;
 use crate::transport::stream::JsonStream;
 use crate::transport::{Client, Filters};
 

@@ -1,13 +1,13 @@
 //! `shoal service scale web=3 db=2`.
 
 use clap::Args;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 
 use super::api::{UpdateOptions, fetch, send};
 use super::update::set_replicas;
 use super::watch::watch;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
-use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
+use shoal_console::error::Error;
+use shoal_console::human::short_id;
+use shoal_console::order::natural;
 use shoal_syntax::reason::{ErrorCode, TaskReason};
 
 use super::progress::is_by_node;
 use super::tasks::slot_or_node;
-use crate::error::Error;
 use crate::limits::SLOTS_LISTED_MAX;
-use crate::output::human::short_id;
-use crate::output::order::natural;
 use crate::transport::{Client, Filters};
 
 /// A running task. It is displayed as `task web.1 on node host2`.

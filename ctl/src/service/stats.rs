@@ -3,12 +3,12 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use shoal_api::types::{NodeStats, TaskStats};
+use shoal_console::error::Error;
+use shoal_console::human::short_id;
+use shoal_console::order::natural;
 
-use crate::error::Error;
 use crate::node::{SampleFlags, Samples};
-use crate::output::human::short_id;
 use crate::output::listing::Column;
-use crate::output::order::natural;
 use crate::output::usage_figures::{UNKNOWN, in_and_out, percent, used_of};
 use crate::output::{Listing, Row};
 use crate::transport::Client;

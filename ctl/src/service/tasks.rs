@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{Node, Service, ServiceMode, Task};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::streams::{note, print_formatted};
 use time::OffsetDateTime;
 
 use super::progress::is_by_node;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::ListFlags;
 use crate::limits::LIST_ERROR_WIDTH;
-use crate::output::console::{note, print_formatted};
-use crate::output::order::natural;
 use crate::output::reference::familiar;
-use crate::output::{Listing, Row, Style, human, port};
+use crate::output::{Listing, Row, Style, port};
 use crate::transport::{Client, Filters};
 
 #[derive(Args, Debug)]

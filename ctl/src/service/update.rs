@@ -2,6 +2,8 @@
 
 use clap::Args;
 use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 use shoal_syntax::label::AUTOSCALE;
 
 use super::api::{Credentials, UpdateOptions, fetch, send};
@@ -13,11 +15,9 @@ use super::progress::Goal;
 use super::references;
 use super::spec::container;
 use super::watch::watch_for;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::flags::shell_split::ShellWords;
-use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Node, NodeState, Task, TaskExplanation, TaskState};
+use shoal_console::error::{EXIT_SUCCESS, Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::screen::{Line, Screen};
+use shoal_console::streams::note;
 use tokio::time::Instant;
 
 use super::api::fetch;
 use super::failure_logs;
 use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error, start_error};
-use crate::error::{EXIT_SUCCESS, Error, Operation};
 use crate::failure::CommandError;
-use crate::follow::Follow;
-use crate::output::console::note;
-use crate::output::screen::{Line, Screen};
 use crate::transport::{Client, Filters};
 
 /// Watches a service that was created, changed or scaled.

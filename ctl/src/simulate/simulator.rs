@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use shoal_api::types::SimulationRequest;
+use shoal_console::error::Error;
 
-use crate::error::Error;
 use crate::failure::CommandError;
 use crate::shoald::program;
 

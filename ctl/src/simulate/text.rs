@@ -6,13 +6,13 @@ use std::fmt::Write;
 use shoal_api::types::{
     SimulatedLoss, SimulatedPhase, SimulatedService, Simulation, SimulationRequest, TaskExplanation,
 };
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::table::aligned;
 use shoal_syntax::human::counted;
 
 use crate::dry_run::VOLUME_REMEDY;
 use crate::flags::duration::Nanoseconds;
-use crate::output::human;
-use crate::output::order::natural;
-use crate::output::table::aligned;
 
 /// Formats the whole report.
 pub(super) fn text(request: &SimulationRequest, simulation: &Simulation) -> String {

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use shoal_api::types::ImageInspect;
 use shoal_compose::{Build, Stack, service_name};
+use shoal_console::error::Error;
+use shoal_console::input;
+use shoal_console::screen::{Line, Screen};
+use shoal_console::streams::{is_terminal, note, print_line};
 
 use super::images::{Pin, Pins, image};
 use super::request::{read_data, with_values};
-use crate::error::Error;
 use crate::image::build_for_stack;
-use crate::input;
 use crate::limits::{FAILURE_LOG_LINES, SPEC_BYTES_MAX};
-use crate::output::console::{is_terminal, note, print_line};
-use crate::output::screen::{Line, Screen};
 use crate::service::with_tag;
 use crate::transport::Client;
 

@@ -1,6 +1,7 @@
 //! The subcommands of `shoal stack`.
 
 use clap::Subcommand;
+use shoal_console::error::Error;
 
 use super::allow::{self, AllowArgs};
 use super::deploy::{DeployArgs, deploy};
@@ -8,7 +9,6 @@ use super::history::{HistoryArgs, RollbackArgs, history, rollback};
 use super::list::{ServicesArgs, TasksArgs, list, services, tasks};
 use super::load::{ConfigArgs, config};
 use super::remove::{RemoveArgs, remove};
-use crate::error::Error;
 use crate::system::FormatArgs;
 use crate::transport::Client;
 

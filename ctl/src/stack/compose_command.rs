@@ -26,10 +26,10 @@ mod up;
 mod version;
 
 use clap::{Args, Subcommand};
+use shoal_console::error::Error;
 
 use super::down::ComposeDownArgs;
 use super::project::ProjectFlags;
-use crate::error::Error;
 use crate::transport::Client;
 use options::Options;
 

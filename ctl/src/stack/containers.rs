@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{Node, NodeState, RestartCondition, Service, Task, TaskExplanation, TaskState};
+use shoal_console::error::{Error, daemon_text};
+use shoal_console::order::natural;
 use shoal_syntax::label::{ONE_OFF_OF, SCHEDULE};
 
 use super::members::stack_filters;
 use super::select;
-use crate::error::{Error, daemon_text};
-use crate::output::order::natural;
 use crate::service::{is_stopped, slot_or_node};
 use crate::transport::Client;
 

@@ -6,6 +6,10 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::{ReleaseOptions, Revision};
 use shoal_compose::{Dialect, Stack};
+use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
+use shoal_console::follow::Follow;
+use shoal_console::screen::{Line, Screen};
+use shoal_console::streams::{note, print_line};
 use shoal_plan::{Intent, Meaning, Recreate, describe_homes};
 use shoal_syntax::reason::ErrorCode;
 
@@ -16,11 +20,7 @@ use super::name::name;
 use super::prepare::{Preparation, Prepared};
 use super::release::{self, ReleaseFlags, revisions_path};
 use super::{one_by_one, wait};
-use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
-use crate::follow::Follow;
 use crate::limits::CONCURRENT_WATCHES_MAX;
-use crate::output::console::{note, print_line};
-use crate::output::screen::{Line, Screen};
 use crate::service::watch_without_progress;
 use crate::transport::Client;
 

@@ -9,14 +9,14 @@ use std::time::UNIX_EPOCH;
 
 use shoal_api::types::{FileKind, FileState};
 use shoal_compose::Stack;
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::edits::{LocalFile, LocalFiles};
 use shoal_plan::{CopyUpdate, Directory, Disk, FileInfo, Found, SentRecord};
 use time::OffsetDateTime;
 
 use super::tree::{Hasher, Tree};
-use crate::error::Error;
 use crate::limits::{FILE_TIME_RESOLUTION, PROJECT_FILE_HEAD_BYTES};
-use crate::output::console::note;
 
 /// The files of this machine, for one project.
 pub(super) struct LocalDisk {

@@ -3,6 +3,8 @@
 use serde_json::Value;
 use shoal_api::types::{ReleaseOptions, Revision};
 use shoal_compose::{Dialect, Stack, declared_binds};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::edits::Comparison;
 use shoal_plan::{Deployment, Input, Intent, Meaning, Names, Plan, SwarmFacts, Unsent, differs_from_deployed};
 use tokio::time::timeout;
@@ -18,9 +20,7 @@ use super::prepare::Prepared;
 use super::project::ProjectFlags;
 use super::release::revisions_path;
 use super::transfer::Sender;
-use crate::error::Error;
 use crate::limits::UNSENT_CHECK_TIMEOUT;
-use crate::output::console::note;
 use crate::transport::Client;
 
 /// Returns the project with its bind mounts but without its services, or `None` if there are no files.

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use futures_util::{StreamExt, stream};
 use shoal_api::types::{MountType, Node, NodeHostPaths, NodeState, Service, SystemInfo};
 use shoal_compose::{STACK_LABEL, Stack};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::{
     HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts, UnreachableCopy, normalize,
     stack_of_copy,
@@ -17,9 +19,7 @@ use tokio::try_join;
 use super::copy::RemoteCopy;
 use super::disk::LocalDisk;
 use super::members::{stack_filters, stack_services};
-use crate::error::Error;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
-use crate::output::console::note;
 use crate::transport::Client;
 
 /// Gathers the facts for a project whose deployed services are `services`. Also returns what the nodes were asked.

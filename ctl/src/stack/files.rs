@@ -7,12 +7,12 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 use shoal_compose as compose;
 use shoal_compose::{Base, Dialect, Expansion, Lookup, STACK_DEPTH_MAX, StackError, TagPath, take, texts};
+use shoal_console::error::Error;
+use shoal_console::input;
+use shoal_console::streams::note;
 
-use crate::error::Error;
 use crate::failure::CommandError;
-use crate::input;
 use crate::limits::{SPEC_BYTES_MAX, STACK_REFERENCES_MAX};
-use crate::output::console::note;
 
 pub(super) type Variables = BTreeMap<String, String>;
 

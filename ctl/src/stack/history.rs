@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use shoal_api::types::{Revision, RevisionService, RollbackRequest};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human::timestamp_unix;
+use shoal_console::streams::{note, print_formatted};
 
 use super::members::StackObjects;
 use super::name::name;
 use super::release::{ReleaseFlags, print_changes, revisions_path, state_name};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
-use crate::output::console::{note, print_formatted};
-use crate::output::human::timestamp_unix;
 use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 

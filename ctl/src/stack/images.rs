@@ -8,13 +8,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::Names;
 use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
-use crate::error::Error;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
-use crate::output::console::note;
 use crate::service::{RegistryFlags, look_up_image, with_tag};
 use crate::transport::{Client, registry_auth};
 

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use shoal_api::types::ImageInspect;
 use shoal_compose::{IMAGE_LABEL, Stack};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::{Intent, Names};
 
 use super::images::{Pin, Pins, image};
 use super::members::StackObjects;
-use crate::error::Error;
-use crate::output::console::note;
 use crate::service::with_tag;
 use crate::transport::Client;
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use clap::Args;
 use shoal_api::types::{Service, Task};
 use shoal_compose::STACK_LABEL;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::order::natural;
+use shoal_console::streams::{note, print_formatted};
 
 use super::members::stack_filters;
 use super::name::name;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
 use crate::flags::ListFlags;
-use crate::output::console::{note, print_formatted};
-use crate::output::order::natural;
 use crate::output::{Listing, Row, Style};
 use crate::service::{TaskListFlags, list_services, render_tasks};
 use crate::system::FormatArgs;

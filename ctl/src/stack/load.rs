@@ -6,11 +6,11 @@ use clap::Args;
 use serde_json::Value;
 use shoal_compose as compose;
 use shoal_compose::{Dialect, Stack, StackContext, StackError};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print};
 
 use super::files::{Reader, Variables, base};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::{CommandError, FlagError};
-use crate::output::console::{note, print};
 
 /// Selects the files and services of a stack.
 #[derive(Args, Debug, Default)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use shoal_api::types::{NetworkResource, ReleaseRequest, Secret, Service};
 use shoal_compose::STACK_LABEL;
+use shoal_console::error::Error;
 use shoal_syntax::label::ONE_OFF_OF;
 
 use super::release::revisions_path;
-use crate::error::Error;
 use crate::transport::{Client, Filters};
 
 /// All objects of one stack.

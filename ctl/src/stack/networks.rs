@@ -8,11 +8,11 @@ use std::net::IpAddr;
 
 use shoal_api::types::{IpamConfig, NetworkCreateRequest, NetworkResource, ReleaseRequest, StringMap};
 use shoal_compose::{Dialect, Stack};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_syntax::label::{DECLARED, VIRTUAL_IPS};
 
 use super::members::StackObjects;
-use crate::error::Error;
-use crate::output::console::note;
 
 const SUBNET: &str = "subnet";
 /// The keys that earlier releases ignored.

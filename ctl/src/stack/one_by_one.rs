@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{ReleaseRequest, ReleaseService, Secret, ServiceCreateResponse, UpperIdResponse};
+use shoal_console::error::Error;
+use shoal_console::streams::{note, print_line};
 use shoal_syntax::label::DEPENDS_ON;
 
 use super::members::StackObjects;
 use super::remove::remove_services;
 use super::request::find_existing;
-use crate::error::Error;
-use crate::output::console::{note, print_line};
 use crate::secret_config::Kind;
 use crate::service::{Credentials, UpdateOptions, send};
 use crate::transport::{Client, registry_auth};

@@ -2,6 +2,8 @@
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest};
 use shoal_compose::{Dialect, Stack};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
     let_complete, protected_secrets, unedited_secrets,
@@ -13,8 +15,6 @@ use super::members::StackObjects;
 use super::release::revisions_path;
 use super::transfer::Sender;
 use super::{builds, facts, kept_images, networks, request, secrets, select};
-use crate::error::Error;
-use crate::output::console::note;
 use crate::transport::Client;
 
 /// A release that is ready to be sent, apart from its options.

@@ -6,13 +6,13 @@ use clap::Args;
 use serde_json::Value;
 use shoal_compose as compose;
 use shoal_compose::{Dialect, Stack};
+use shoal_console::error::Error;
+use shoal_console::input;
 
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, environment};
 use super::outline::Outline;
-use crate::error::Error;
 use crate::failure::CommandError;
-use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 
 const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
+use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
+use shoal_console::follow::Follow;
+use shoal_console::limits::POLL_INTERVAL;
+use shoal_console::screen::{Line, Screen};
+use shoal_console::streams::{note, print_line};
 use tokio::time::{Instant, timeout};
 
-use crate::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
+use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
-use crate::follow::{Follow, WaitFlags};
-use crate::limits::{FIRST_POLL_INTERVAL, POLL_INTERVAL, RELEASE_MONITOR};
-use crate::output::console::{note, print_line};
-use crate::output::screen::{Line, Screen};
+use crate::limits::{FIRST_POLL_INTERVAL, RELEASE_MONITOR};
 use crate::service::print_task_tail;
 use crate::transport::Client;
 

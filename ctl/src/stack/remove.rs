@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::Service;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::{note, print_line};
 use tokio::time::Instant;
 
 use super::members::{StackObjects, check_visible};
 use super::name::name;
 use super::release::revisions_path;
 use super::wait::until_stopped;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{note, print_line};
-use crate::output::screen::Screen;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use shoal_api::types::{NetworkResource, ReleaseRequest, ReleaseService, Secret, SecretSpec, ServiceSpec};
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
+use shoal_console::error::Error;
+use shoal_console::input;
 use shoal_plan::keep_mode;
 
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
-use crate::error::Error;
 use crate::failure::{CommandError, FlagError};
-use crate::input;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
 use crate::service::check_host_access;

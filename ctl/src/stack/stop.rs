@@ -11,6 +11,9 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
+use shoal_console::error::Error;
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 use shoal_syntax::label::{PRE_STOP, STOPPED};
 use tokio::time::{Instant, timeout};
 
@@ -19,10 +22,7 @@ use super::managers::managers_are_current;
 use super::order::stages;
 use super::remove::remove_services;
 use super::wait::{self, grace_period, send_signal};
-use crate::error::Error;
 use crate::limits::CONCURRENT_CONTAINERS_MAX;
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::service::{UpdateOptions, fetch, is_stopped, send};
 use crate::transport::Client;
 

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use shoal_api::types::{ReleaseRequest, SecretSpec, StringMap};
 use shoal_compose::STACK_LABEL;
+use shoal_console::error::Error;
+use shoal_console::input;
+use shoal_console::streams::note;
 use shoal_plan::edits::{Comparison, Outcome, RemoteFiles};
 use shoal_plan::{CopyOnNode, CopyUpdate, Images, ImmutableTree, RECORD_PATH, SentRecord, SwarmFacts, TOP, Transfers};
 use shoal_syntax::human::counted;
@@ -13,9 +16,6 @@ use shoal_syntax::human::counted;
 use super::copy::{RemoteCopy, encode};
 use super::disk::LocalDisk;
 use super::tree::{Archive, Times, Tree, append_directory, append_file, send_image};
-use crate::error::Error;
-use crate::input;
-use crate::output::console::note;
 use crate::transport::Client;
 
 /// Sends one project's files.

@@ -13,6 +13,8 @@ use hyper::Method;
 use rustix::fs::Access;
 use sha2::{Digest, Sha256};
 use shoal_api::types::ProjectFiles;
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::Directory;
 use shoal_syntax::hex;
 use shoal_syntax::human::byte_size;
@@ -20,9 +22,7 @@ use shoal_syntax::project_files::{BYTES_MAX, ENTRIES_MAX};
 use tar::{Builder, EntryType, Header};
 
 use crate::archive::upload;
-use crate::error::Error;
 use crate::limits::PROJECT_FILE_HEAD_BYTES;
-use crate::output::console::note;
 use crate::transport::Client;
 
 /// The start of the names of the directories into which `compose fetch` downloads, or sets local files aside.

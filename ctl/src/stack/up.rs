@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_compose::Stack;
+use shoal_console::error::Error;
 use shoal_plan::{Names, Recreate};
 
 use super::deploy::DeployFlags;
 use super::project::ProjectFlags;
 use super::select;
-use crate::error::Error;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

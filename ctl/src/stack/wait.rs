@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
+use shoal_console::error::{Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::limits::POLL_INTERVAL;
+use shoal_console::screen::Screen;
 use shoal_plan::Names;
 use shoal_syntax::human::counted;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::containers::{Snapshot, container_id, has_ended, is_running};
 use super::members::stack_services;
-use crate::error::{Error, Operation};
-use crate::follow::Follow;
-use crate::limits::{POLL_INTERVAL, STOP_GRACE_PERIOD};
-use crate::output::screen::Screen;
+use crate::limits::STOP_GRACE_PERIOD;
 use crate::service::watch_start;
 use crate::transport::Client;
 

@@ -15,16 +15,16 @@ use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use shoal_api::types::{BackupRequest, BackupSummary};
+use shoal_console::error::Error;
+use shoal_console::human::{self, size};
+use shoal_console::input::{read_bounded, read_hidden};
+use shoal_console::limits::KEY_BYTES_MAX;
+use shoal_console::streams::{note, print, print_bytes, print_line};
 use shoal_fs::{AtomicFile, Durability};
 use tokio_util::io::ReaderStream;
 
-use crate::error::Error;
 use crate::failure::CommandError;
-use crate::input::{read_bounded, read_hidden};
-use crate::limits::KEY_BYTES_MAX;
-use crate::output::console::{note, print, print_bytes, print_line};
 use crate::output::decode_for_display;
-use crate::output::human::{self, size};
 use crate::transport::Client;
 use crate::transport::stream::next_chunk;
 

@@ -4,18 +4,19 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use shoal_api::types::{ExternalCa, Node, Swarm, SystemInfo};
+use shoal_console::error::{Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::screen::Screen;
+use shoal_console::streams::{note, print};
 use shoal_syntax::human::counted;
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
-use crate::error::{Error, Operation};
 use crate::failure::FlagError;
+use crate::flags::WaitFlags;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pem::pem_file;
-use crate::follow::{Follow, WaitFlags};
-use crate::output::console::{note, print};
-use crate::output::screen::Screen;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

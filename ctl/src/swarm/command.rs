@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::input::read_hidden;
+use shoal_console::streams::{note, print, print_line};
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
@@ -13,11 +16,8 @@ use super::init_join::{InitArgs, JoinArgs, init, join};
 use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
 use crate::hosts::{CreateArgs, UpgradeArgs, upgrade};
-use crate::input::read_hidden;
-use crate::output::console::{note, print, print_line};
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]

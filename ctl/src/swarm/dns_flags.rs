@@ -2,9 +2,9 @@
 
 use clap::Args;
 use shoal_api::types::{SwarmSpec, SystemInfo};
+use shoal_console::error::Error;
 use shoal_syntax::label::{self, ACME_EAB, DNS_PROVIDERS, DNS_PUBLISH};
 
-use crate::error::Error;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

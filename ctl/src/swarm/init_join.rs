@@ -2,14 +2,14 @@
 
 use clap::Args;
 use shoal_api::types::{InitRequest, JoinRequest, NodeAvailability, SystemInfo};
+use shoal_console::error::Error;
+use shoal_console::streams::{print, print_line};
 
 use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::settings::SettingsFlags;
 use super::tokens::{JoinRole, join_text};
-use crate::error::Error;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::network_address::{Pool, listen_address};
-use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
 /// The flags that set a node's addresses and availability.

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::{InitRequest, SystemInfo};
+use shoal_console::error::Error;
+use shoal_console::streams::print;
 
 use super::api::fetch;
 use super::tokens::{JoinRole, join_text};
-use crate::error::Error;
 use crate::failure::CommandError;
-use crate::output::console::print;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -1,10 +1,10 @@
 //! The flags of `shoal swarm update` for HTTP routes. Each sets a label of the swarm, which the leader validates.
 
 use clap::Args;
+use shoal_console::error::Error;
+use shoal_console::input;
 use shoal_syntax::label;
 
-use crate::error::Error;
-use crate::input;
 use crate::limits::SPEC_BYTES_MAX;
 
 #[derive(Args, Debug)]

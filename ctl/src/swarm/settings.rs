@@ -2,6 +2,8 @@
 
 use clap::Args;
 use shoal_api::types::{Driver, SwarmSpec, SystemInfo};
+use shoal_console::error::Error;
+use shoal_console::streams::{print, print_line};
 use shoal_syntax::label::{
     ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, ROUTE_OPTION_PREFIX, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
 };
@@ -11,11 +13,9 @@ use super::backup_flags::BackupFlags;
 use super::dns_flags::DnsFlags;
 use super::floating::FloatingFlags;
 use super::route_flags::RouteFlags;
-use crate::error::Error;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pair::{Pair, label, to_map};
-use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
 /// Swarm settings, each `None` unless given.

@@ -2,12 +2,12 @@
 
 use clap::{Args, ValueEnum};
 use shoal_api::types::{Node, Swarm, SystemInfo};
+use shoal_console::error::Error;
+use shoal_console::escape;
+use shoal_console::streams::{print, print_line};
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
-use crate::error::Error;
-use crate::escape;
-use crate::output::console::{print, print_line};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

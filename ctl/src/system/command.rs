@@ -1,6 +1,7 @@
 //! The subcommands of `shoal system`, most of which also have top-level shortcuts.
 
 use clap::Subcommand;
+use shoal_console::error::{EXIT_SUCCESS, Error};
 
 use super::dial_stdio::dial_stdio;
 use super::disk_usage::{DiskUsageArgs, disk_usage};
@@ -9,7 +10,6 @@ use super::format::FormatArgs;
 use super::info::info;
 use super::inspect::{InspectArgs, inspect};
 use super::version::version;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::prune::{self, SystemPruneArgs};
 use crate::transport::Client;
 

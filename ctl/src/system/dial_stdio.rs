@@ -2,10 +2,10 @@
 
 use std::io::ErrorKind;
 
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_bytes;
 use tokio::io::{AsyncWriteExt, copy, split};
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::print_bytes;
 use crate::transport::Endpoint;
 use crate::transport::endpoint::read_hijacked;
 use crate::transport::stdin::stdin;

@@ -3,12 +3,13 @@
 
 use clap::Args;
 use shoal_api::types::{DiskUsage, Volume};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::streams::{print, print_formatted};
+use shoal_console::table::aligned;
 use time::OffsetDateTime;
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{print, print_formatted};
-use crate::output::table::aligned;
-use crate::output::{Listing, Row, Style, human};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

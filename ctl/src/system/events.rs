@@ -3,15 +3,15 @@
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::EventMessage;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{print_formatted, print_line};
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::timestamp::unix_timestamp;
-use crate::output::console::{print_formatted, print_line};
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 use crate::transport::stream::JsonStream;

@@ -4,13 +4,14 @@ use std::fmt::{self, Write};
 
 use serde_json::Value;
 use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::streams::{note, print, print_formatted};
 
 use super::format::FormatArgs;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
 use crate::flags::duration::Nanoseconds;
-use crate::output::console::{note, print, print_formatted};
-use crate::output::{Inspection, decode_for_display, human};
+use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use serde_json::Value;
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::streams::print_formatted;
 
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::failure::FlagError;
 use crate::output::Inspection;
-use crate::output::console::print_formatted;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -3,11 +3,11 @@
 
 use serde_json::{Value, json};
 use shoal_api::types::SystemVersion;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{print, print_formatted};
 
 use super::format::FormatArgs;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
-use crate::output::console::{print, print_formatted};
 use crate::output::{Inspection, decode_for_display};
 use crate::transport::Client;
 

@@ -14,10 +14,10 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_api::types::{ErrorResponse, decode};
+use shoal_console::error::{Error, daemon_text};
 use shoal_syntax::reason::ErrorCode;
 
 use super::client::{Client, Connection};
-use crate::error::{Error, daemon_text};
 use crate::limits::RESPONSE_BYTES_MAX;
 
 /// A request body: bytes in memory, or a streamed file.

@@ -10,13 +10,13 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use shoal_api::types::{SystemInfo, UserCredentials};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 
 use super::call::{Call, RequestBody, header_text};
 use super::endpoint::Endpoint;
 use super::host::Host;
-use crate::error::Error;
 use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT, SSH_IDLE_WAIT};
-use crate::output::console::note;
 
 /// The sending side of an HTTP connection.
 pub(super) type Connection = SendRequest<RequestBody>;

@@ -13,11 +13,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
+use shoal_console::error::Error;
+use shoal_console::input;
 use shoal_fs::{AtomicFile, Durability};
 
 use super::host::Host;
-use crate::error::Error;
-use crate::input;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 /// The configuration directory, such as `~/.docker`. It need not exist.

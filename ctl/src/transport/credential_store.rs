@@ -7,10 +7,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use shoal_api::types::AuthConfig;
+use shoal_console::error::Error;
 
 use super::config::ConfigDir;
 use super::registry_auth::{Config, HELPER_PREFIX, TOKEN_USERNAME, is_installed, key_for_server, run_helper};
-use crate::error::Error;
 
 /// Saves credentials under their server address. Returns the file's path if no helper keeps them.
 pub(crate) fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<PathBuf>, Error> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use shoal_console::error::{AddressOrigin, Error, reason};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
@@ -13,7 +14,6 @@ use super::config::{ConfigDir, SwarmContext};
 use super::host::{Host, SshHost};
 use super::managers::Managers;
 use super::ssh::{RootShell, SshStream};
-use crate::error::{AddressOrigin, Error, reason};
 use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 
 /// A daemon and the settings for talking to it.

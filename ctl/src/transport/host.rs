@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::error::HostError;
+use shoal_console::error::HostError;
 
 /// The address of a daemon's API.
 #[derive(Clone, Debug, PartialEq, Eq)]

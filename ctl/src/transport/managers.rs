@@ -14,14 +14,14 @@ use hyper::Request;
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use shoal_api::types::UserCredentials;
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use tokio::time::timeout;
 
 use super::config::replace;
 use super::endpoint::{Endpoint, Stream};
 use super::host::Host;
-use crate::error::Error;
 use crate::limits::{MANAGER_TIMEOUT, NEXT_MANAGER_DELAY};
-use crate::output::console::note;
 
 #[derive(Debug)]
 pub(super) struct Managers {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::Value;
+use shoal_console::error::Error;
 
 use super::endpoint::Endpoint;
-use crate::error::Error;
 use crate::flags::pair::variable_name;
 
 #[derive(Default, Deserialize)]

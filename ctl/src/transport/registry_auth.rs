@@ -11,13 +11,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use shoal_api::types::{AuthConfig, decode};
+use shoal_console::error::{Error, reason};
+use shoal_console::input::read_bounded;
+use shoal_console::streams::note;
 use shoal_syntax::reference::Parts;
 
 use super::client::Client;
-use crate::error::{Error, reason};
-use crate::input::read_bounded;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
-use crate::output::console::note;
 
 /// Returns the header value for an image. The credentials are empty if there are none for its registry.
 pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use shoal_console::error::{AddressOrigin, Error, HostError};
+use shoal_console::streams::note;
 
 use super::config::{ConfigDir, is_missing};
 use super::endpoint::Endpoint;
 use super::host::{DEFAULT_SOCKET, Host};
 use super::managers::Managers;
 use super::tls::{TlsSettings, identity_in};
-use crate::error::{AddressOrigin, Error, HostError};
-use crate::output::console::note;
 
 #[derive(Args, Debug)]
 pub(crate) struct ConnectionFlags {

@@ -3,9 +3,8 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use shoal_console::error::Error;
 use tokio::fs::File;
-
-use crate::error::Error;
 
 /// Returns standard input as an async byte stream.
 pub(crate) fn stdin() -> Result<File, Error> {

@@ -4,10 +4,11 @@ use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
+use shoal_console::error::{Error, FrameError};
+use shoal_console::limits::FRAME_BYTES_MAX;
+use shoal_console::streams::{print_bytes, print_error_bytes};
 
-use crate::error::{Error, FrameError};
-use crate::limits::{FRAME_BYTES_MAX, STREAM_LINE_BYTES_MAX};
-use crate::output::console::{print_bytes, print_error_bytes};
+use crate::limits::STREAM_LINE_BYTES_MAX;
 
 /// Reads a body one JSON value at a time. Values may be separated by whitespace or record separators.
 #[derive(Debug)]

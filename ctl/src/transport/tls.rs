@@ -9,10 +9,10 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStore, SignatureScheme};
+use shoal_console::error::Error;
+use shoal_console::input;
 
 use super::config::is_missing;
-use crate::error::Error;
-use crate::input;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 #[derive(Debug)]

@@ -12,10 +12,10 @@ use std::sync::{Mutex, PoisonError};
 use axum::http::header::{COOKIE, HOST, ORIGIN};
 use axum::http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest, Sha256};
+use shoal_console::error::Error;
 use shoal_syntax::hex;
 
 use super::failure::Failure;
-use crate::error::Error;
 use crate::limits::UI_LINKS_MAX;
 
 /// The secrets of one run of the server.

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use shoal_api::types::{
     Node, NodeAvailability, NodeSpec, PlanRequest, ReleaseOptions, Revision, RollbackRequest, Service, ServiceSpec,
 };
+use shoal_console::error::Error;
 use shoal_syntax::label::CANARY;
 use shoal_syntax::reason::ErrorCode;
 use shoal_syntax::reference::is_reference;
@@ -22,7 +23,6 @@ use shoal_syntax::reference::is_reference;
 use super::api::{App, checked_id};
 use super::failure::Failure;
 use crate::dry_run::request_plan;
-use crate::error::Error;
 use crate::limits::RELEASE_MONITOR;
 use crate::node::drain_warning;
 use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, promote, set_replicas, submit};

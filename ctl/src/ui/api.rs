@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use shoal_api::types::{NetworkResource, RouteList, Service, StringMap, VolumeListResponse};
+use shoal_console::error::Error;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
@@ -22,7 +23,6 @@ use super::failure::Failure;
 use super::feed::list_tasks;
 use super::hub::Hub;
 use super::view;
-use crate::error::Error;
 use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
 use crate::stack::revisions_path;
 use crate::transport::{Call, Client, Filters};

@@ -7,8 +7,7 @@ use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-
-use crate::error::{Error, reason};
+use shoal_console::error::{Error, reason};
 
 #[derive(Debug)]
 pub(super) struct Failure {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_api::types::{self, TaskState, User};
+use shoal_console::error::Error;
 use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use time::OffsetDateTime;
 use tokio::sync::Notify;
@@ -20,7 +21,6 @@ use super::failure::describe;
 use super::hub::Hub;
 use super::stale::{Selection, Stale};
 use super::view::{Node, Service, Task, TaskRecord};
-use crate::error::Error;
 use crate::limits::{
     UI_COALESCE, UI_EVENT_SEED, UI_POLL_INTERVAL, UI_READ_SLOW, UI_READ_TIMEOUT, UI_RELOAD_INTERVAL_MIN,
     UI_RELOAD_REST_FACTOR, UI_REST_MAX, UI_RETRY_MAX, UI_RETRY_MIN,

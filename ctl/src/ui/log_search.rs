@@ -11,11 +11,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
+use shoal_console::error::Error;
 
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
 use super::logs::{Entry, Line, LogReader, logs_call};
-use crate::error::Error;
 use crate::failure::FlagError;
 use crate::flags::log_flags::require_grep;
 use crate::limits::{UI_SEARCH_LINES_MAX, UI_SEARCH_SERVICES_AT_ONCE};

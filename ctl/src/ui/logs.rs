@@ -9,11 +9,11 @@ use futures_util::stream::unfold;
 use hyper::body::Incoming;
 use serde::Serialize;
 use shoal_api::types::Service;
+use shoal_console::error::Error;
 
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
 use super::view::{json_line, milliseconds};
-use crate::error::Error;
 use crate::limits::{STREAM_LINE_BYTES_MAX, UI_LOG_LINES, UI_LOG_LINES_PER_TASK_MAX};
 use crate::service::fetch;
 use crate::transport::stream::{Channel, Frames, next_chunk};

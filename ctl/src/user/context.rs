@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::UserCredentials;
+use shoal_console::error::Error;
+use shoal_console::streams::{note, print_line};
 use shoal_fs::{AtomicFile, Durability};
 
-use crate::error::Error;
 use crate::flags::duration::PositiveNanoseconds;
-use crate::output::console::{note, print_line};
 use crate::transport::Call;
 
 #[derive(Args, Debug)]

@@ -5,15 +5,16 @@ use hyper::Method;
 use shoal_api::types::{
     ClusterVolumeSpec, NodeAvailability, Volume, VolumeForgetResponse, VolumeUpdateRequest, VolumesPruneResponse,
 };
+use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
+use shoal_console::human;
+use shoal_console::streams::{confirmed, note, print_formatted, print_line};
 
 use super::create::{CreateArgs, create};
 use super::list::{ListArgs, list};
-use crate::error::{EXIT_SUCCESS, Error, try_each};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Filter, to_filters};
 use crate::node::resolve;
-use crate::output::console::{confirmed, note, print_formatted, print_line};
-use crate::output::{Inspection, human};
+use crate::output::Inspection;
 use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]

@@ -1,12 +1,13 @@
 //! `shoal volume ls --swarm`: one row for each copy of a volume, whether its node lists it or the managers record it.
 
 use shoal_api::types::{NodeVolume, NodeVolumes, SwarmVolumes, VolumeRecord};
+use shoal_console::error::Error;
+use shoal_console::human;
+use shoal_console::order::natural;
+use shoal_console::streams::{note, print_formatted};
 
-use crate::error::Error;
 use crate::flags::ListFlags;
-use crate::output::console::{note, print_formatted};
-use crate::output::order::natural;
-use crate::output::{Listing, Row, Style, human};
+use crate::output::{Listing, Row, Style};
 use crate::transport::Client;
 
 const ACTION: &str = "list the swarm's volumes";

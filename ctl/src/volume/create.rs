@@ -5,13 +5,13 @@ use shoal_api::types::{
     AccessMode, CapacityRange, ClusterVolumeSpec, Empty, MountVolume, NodeAvailability, Topology, TopologyRequirement,
     Volume, VolumeCreateRequest, VolumeScope, VolumeSecret, VolumeSharing,
 };
+use shoal_console::error::Error;
+use shoal_console::streams::print_line;
 
-use crate::error::Error;
 use crate::failure::{FlagError, PairError};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, label, to_map};
 use crate::flags::quantity::Bytes;
-use crate::output::console::print_line;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::{ClusterVolume, Volume, VolumeListResponse};
+use shoal_console::error::Error;
+use shoal_console::order::natural;
+use shoal_console::streams::{note, print_formatted};
 
 use super::copies::list_copies;
-use crate::error::Error;
 use crate::flags::ListFlags;
-use crate::output::console::{note, print_formatted};
-use crate::output::order::natural;
 use crate::output::{Listing, Row};
 use crate::transport::Client;
 

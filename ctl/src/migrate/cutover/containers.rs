@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use shoal_api::types::{ContainerInspect, RestartPolicyConfig};
+use shoal_console::error::Error;
 
 use super::Originals;
 use super::members::{ContainerMember, Members, daemon};
-use crate::error::Error;
 use crate::limits::{CONTAINER_STOPS_AT_ONCE, CUTOVER_POLL_INTERVAL};
 use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::Group;

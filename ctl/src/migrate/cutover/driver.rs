@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join;
+use shoal_console::error::Error;
+use shoal_console::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
+use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
 use tokio::time::sleep;
 
 use super::members::Members;
 use super::volumes::{self, Copier};
 use super::{Originals, containers, services};
-use crate::error::Error;
-use crate::limits::{CUTOVER_POLL_INTERVAL, CUTOVER_STOP_TIMEOUT, POLL_INTERVAL, STABLE_FOR, TRANSIENT_ERROR_TIMEOUT};
+use crate::limits::{CUTOVER_POLL_INTERVAL, CUTOVER_STOP_TIMEOUT, STABLE_FOR};
 use crate::migrate::fleet::Fleet;
 use crate::migrate::state::Record;
 use crate::migrate::step::{self, Conflict, Phase, Seen, Step, System};
-use crate::output::console::{note, print_line};
 use crate::service::print_task_tail;
 
 pub(super) struct Driver<'a> {

@@ -2,8 +2,8 @@
 
 use futures_util::future::try_join_all;
 use shoal_api::types::{ContainerInspect, ContainerSummary, Service, Task, TaskSpec, TaskState};
+use shoal_console::error::Error;
 
-use crate::error::Error;
 use crate::hosts::Host;
 use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::Group;

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use shoal_api::types::{ContainerInspect, Node, NodeAvailability, PublishMode, Service, Task, TaskState};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_syntax::label::{SLOTS_ON, STOPPED};
 
 use super::Originals;
 use super::members::{Members, STOP_CONSTRAINT, ServiceMember, daemon, filter, has_stop_constraint, optional};
-use crate::error::Error;
 use crate::hosts::{list_nodes, wait_until};
 use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::{Group, GroupService, GroupVolume, is_anonymous, volume_names};
 use crate::migrate::step::System;
 use crate::migrate::translate;
-use crate::output::console::note;
 use crate::transport::{Client, registry_auth};
 
 /// On a service in Docker, from its stop until it is restored. Empty for a global service.

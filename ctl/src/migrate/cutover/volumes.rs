@@ -9,18 +9,18 @@ use std::time::Instant;
 use futures_util::future::try_join_all;
 use serde_json::json;
 use shoal_api::types::{Volume, VolumeCreateRequest};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_syntax::label::MIGRATED_WITH;
 use tokio::io::AsyncWriteExt;
 
 use super::members::{daemon, optional};
-use crate::error::Error;
 use crate::hosts::{Host, Session};
 use crate::limits::{LIVE_COPIES_MAX, SHORT_COPY};
 use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::{Group, GroupVolume, has_data};
 use crate::migrate::state::Record;
 use crate::migrate::step::System;
-use crate::output::console::note;
 use crate::transport::ssh::quote;
 
 /// The copies in one direction. They keep running between the passes, so that the last one reads only what has changed.

@@ -4,14 +4,14 @@
 //! characters in the output of actions are escaped, except newline and tab. The template's own text is never changed.
 
 use serde_json::{Map, Value};
+use shoal_console::escape;
+use shoal_console::streams::is_terminal;
 use shoal_template::tree::Literal;
 use shoal_template::{Host, Template};
 
 use super::typed::{EmptyField, printed};
 use super::{functions, show};
-use crate::escape;
 use crate::failure::TemplateError;
-use crate::output::console::is_terminal;
 
 /// How a missing field is treated.
 #[derive(Clone, Copy)]

@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 
 use serde_json::Value;
+use shoal_console::human::capitalised;
 
 use super::show::{is_true, json, plain};
 use crate::failure::TemplateError;
-use crate::output::human::capitalised;
 
 pub(super) fn named(name: &str) -> Option<&'static str> {
     NAMES.into_iter().find(|known| *known == name)

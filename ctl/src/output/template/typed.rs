@@ -6,10 +6,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shoal_api::types::{Timestamp, decode_exact};
+use shoal_console::human::timestamp;
 
 use super::evaluate::key;
 use crate::flags::duration::Nanoseconds;
-use crate::output::human::timestamp;
 
 /// Returns the zero value of the field at `path` in the object's type. Returns `None` if the type has no such field and
 /// the parent is not a map, which may have any key.

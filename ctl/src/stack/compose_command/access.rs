@@ -3,18 +3,18 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::Service;
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
+use shoal_console::streams::{is_terminal, note};
+use shoal_console::terminal::stdin_is_terminal;
 
 use super::deployed::Deployed;
 use crate::container::{CopyFlags, ExecFlags, Transfer};
-use crate::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use crate::flags::LogFlags;
 use crate::flags::pair::variable;
-use crate::output::console::{is_terminal, note};
 use crate::service::{copy_with_tasks, exec_in_task, print_logs};
 use crate::stack::containers::{Snapshot, container_id};
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
-use crate::terminal::stdin_is_terminal;
 use crate::transport::Client;
 
 #[derive(Args, Debug)]

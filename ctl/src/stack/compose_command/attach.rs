@@ -11,15 +11,15 @@ use std::pin::pin;
 
 use clap::Args;
 use shoal_api::types::{Service, Task, TaskState};
+use shoal_console::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 use shoal_plan::Names;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::kill::kill_services;
 use super::options::Options;
-use crate::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error, Operation};
-use crate::follow::Follow;
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::stack::containers::{Snapshot, State, exit_status, has_ended, has_started, service_key, stays_ended};
 use crate::stack::members::stack_services;
 use crate::stack::outline::SELECTING_KEYS;

@@ -7,10 +7,10 @@ use clap::Args;
 use serde_json::Value;
 use shoal_compose as compose;
 use shoal_compose::Dialect;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print;
 
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::failure::CommandError;
-use crate::output::console::print;
 use crate::stack::files::{Reader, base};
 use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;

@@ -6,10 +6,10 @@
 
 use shoal_api::types::Service;
 use shoal_compose::service_name;
+use shoal_console::error::Error;
 use shoal_plan::Names;
 use shoal_syntax::label::ONE_OFF_OF;
 
-use crate::error::Error;
 use crate::stack::members::{check_visible, stack_services};
 use crate::stack::outline::{Outline, SELECTING_KEYS};
 use crate::stack::project::ProjectFlags;

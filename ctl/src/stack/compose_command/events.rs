@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::{EventMessage, Task};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 
 use super::deployed::Deployed;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::timestamp::unix_timestamp;
-use crate::output::console::print_line;
 use crate::stack::containers::{container_id, exit_code};
 use crate::stack::members::stack_filters;
 use crate::stack::project::ProjectFlags;

@@ -1,14 +1,14 @@
 //! `shoal compose wait`: waits until the containers that run now have exited.
 
 use clap::Args;
+use shoal_console::error::{EXIT_SUCCESS, Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::screen::Screen;
+use shoal_console::streams::print_line;
 use shoal_plan::Names;
 use shoal_plan::down::{Deletes, Down, Target};
 
 use super::deployed::Deployed;
-use crate::error::{EXIT_SUCCESS, Error, Operation};
-use crate::follow::Follow;
-use crate::output::console::print_line;
-use crate::output::screen::Screen;
 use crate::stack::containers::{Snapshot, State, container_id, exit_status, has_ended};
 use crate::stack::down::Removal;
 use crate::stack::project::ProjectFlags;

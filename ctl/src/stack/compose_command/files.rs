@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use shoal_api::types::FileKind;
 use shoal_compose::{DeclaredBind, Stack};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
 use shoal_plan::edits::{Comparison, Fetch, RemoteFiles, parts_of};
 use shoal_plan::{CopyOnNode, CopyUpdate, Directory, Disk, Input, SentRecord, SwarmFacts, normalize};
 use shoal_syntax::human::counted;
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{note, print_line};
 use crate::stack::copy::RemoteCopy;
 use crate::stack::disk::{LocalDisk, describe_tree};
 use crate::stack::members::stack_services;

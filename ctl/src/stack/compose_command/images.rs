@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use shoal_compose::Stack;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 use shoal_plan::Names;
 
 use super::options::Progress;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::pair::variable;
 use crate::image::{pull_image, push_image};
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::service::with_tag;
 use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;

@@ -3,11 +3,11 @@
 use clap::Args;
 use futures_util::future::try_join_all;
 use shoal_api::types::{RestartCondition, Service, Task};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 
 use super::deployed::Deployed;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::stack::containers::{Container, Snapshot, State, container_id, restart_condition};
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{exits_within, mark_stopped};

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use shoal_api::types::{Service, ServiceSpec, TaskState};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 use shoal_plan::Names;
 use shoal_syntax::label::STOPPED;
 
 use super::deployed::{Deployed, not_deployed};
 use super::readiness::{self, Goal};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::service::is_stopped;
 use crate::stack::containers::{Container, Snapshot, State, has_ended, has_started, is_cron_job};
 use crate::stack::members::stack_services;

@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::TaskState;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::human;
+use shoal_console::streams::{print_formatted, print_line};
 use time::OffsetDateTime;
 
 use super::deployed::Deployed;
 use super::port::{address, published};
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{print_formatted, print_line};
 use crate::output::reference::familiar;
-use crate::output::{Listing, Row, Style, human, port};
+use crate::output::{Listing, Row, Style, port};
 use crate::stack::containers::{Container, Health, Snapshot, State, container_id, exit_code, service_key};
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;

@@ -3,10 +3,10 @@
 use std::env;
 
 use clap::{Args, ValueEnum};
+use shoal_console::error::Error;
+use shoal_console::screen::{Restriction, restrict};
+use shoal_console::streams::{is_terminal, note};
 
-use crate::error::Error;
-use crate::output::console::{is_terminal, note};
-use crate::output::screen::{Restriction, restrict};
 use crate::stack::parallel;
 
 #[derive(Args, Debug)]

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use shoal_api::types::{PortConfig, PublishMode};
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 
 use super::deployed::Deployed;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::print_line;
 use crate::output::port::protocol;
 use crate::stack::containers::{Container, Snapshot, State};
 use crate::stack::project::ProjectFlags;

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::ProcessList;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_formatted;
+use shoal_console::table::aligned;
 
 use super::deployed::Deployed;
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::node::SampleFlags;
-use crate::output::console::print_formatted;
-use crate::output::table::aligned;
 use crate::service::print_stats;
 use crate::stack::containers::{Snapshot, State, container_id, has_started, service_key};
 use crate::stack::project::ProjectFlags;

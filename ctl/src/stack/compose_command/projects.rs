@@ -6,10 +6,10 @@ use clap::Args;
 use serde_json::{Value, json};
 use shoal_api::types::Service;
 use shoal_compose::STACK_LABEL;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{print_formatted, print_line};
+use shoal_console::table::aligned;
 
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{print_formatted, print_line};
-use crate::output::table::aligned;
 use crate::stack::containers::{Snapshot, State};
 use crate::transport::Client;
 

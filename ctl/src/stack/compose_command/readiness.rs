@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{ContainerInspect, Service, Task, TaskState};
 use shoal_compose::Stack;
+use shoal_console::error::{Error, Operation, daemon_text};
+use shoal_console::follow::Follow;
+use shoal_console::screen::{Line, Screen};
 use shoal_plan::Names;
 use shoal_syntax::label::POST_START;
 
-use crate::error::{Error, Operation, daemon_text};
-use crate::follow::Follow;
-use crate::output::screen::{Line, Screen};
 use crate::service::{is_stopped, print_task_tail, slot_or_node};
 use crate::stack::containers::{
     Container, Health, Snapshot, State, container_id, exit_code, exit_status, has_started, is_cron_job, stays_ended,

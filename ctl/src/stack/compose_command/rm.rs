@@ -1,12 +1,12 @@
 //! `shoal compose rm`: removes the services whose containers have all stopped. Their networks and named volumes stay.
 
 use clap::Args;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{agrees, note, print_line};
 use shoal_plan::Names;
 use shoal_plan::down::{Deletes, Down, Target};
 
 use super::deployed::Deployed;
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::{agrees, note, print_line};
 use crate::service::is_stopped;
 use crate::stack::containers::{Container, Snapshot, State, is_cron_job, stays_ended};
 use crate::stack::down::Removal;

@@ -8,13 +8,13 @@ use std::hash::{BuildHasher, RandomState};
 use clap::Args;
 use shoal_api::types::{NetworkResource, OneOffSpec};
 use shoal_compose::{Dialect, service_name};
+use shoal_console::error::Error;
 use shoal_plan::one_off::{self, Parent};
 use shoal_plan::{Intent, Meaning, SwarmFacts};
 
 use super::access::ProcessFlags;
 use super::readiness;
 use crate::container::check_terminal;
-use crate::error::Error;
 use crate::flags::pair::environment;
 use crate::flags::shell_split::ShellWords;
 use crate::service::run_task;

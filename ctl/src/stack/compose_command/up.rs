@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_compose::service_name;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::is_terminal;
 use shoal_plan::{Meaning, Names, Recreate};
 
 use super::attach::{AttachFlags, Session};
 use super::options::Options;
 use super::readiness::{self, Goal};
-use crate::error::{EXIT_SUCCESS, Error};
 use crate::flags::duration::PositiveNanoseconds;
-use crate::output::console::is_terminal;
 use crate::stack::deploy::DeployFlags;
 use crate::stack::images::ImageFlags;
 use crate::stack::managers::managers_are_current;

@@ -3,9 +3,8 @@
 
 use clap::Args;
 use serde_json::json;
-
-use crate::error::{EXIT_SUCCESS, Error};
-use crate::output::console::print_line;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::print_line;
 
 /// The release of Compose whose behaviour the commands have.
 const COMPOSE_VERSION: &str = "5.5.1";

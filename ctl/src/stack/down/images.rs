@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use shoal_compose::{IMAGE_LABEL, texts};
+use shoal_console::error::Error;
+use shoal_console::screen::Screen;
+use shoal_console::streams::note;
 use shoal_plan::Names;
 
 use super::Removal;
-use crate::error::Error;
-use crate::output::console::note;
-use crate::output::screen::Screen;
 use crate::stack::outline::Outline;
 use crate::stack::select;
 use crate::transport::Client;

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{NodeVolume, NodeVolumes, Service, SwarmVolumes, VolumeRecord};
+use shoal_console::error::{Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::limits::POLL_INTERVAL;
+use shoal_console::screen::Screen;
+use shoal_console::streams::{note, print_line};
 use shoal_plan::down::{Deletes, Down, Fate, KeepReason};
 use shoal_plan::{NamedPaths, SwarmFacts};
 use tokio::time::{Instant, sleep};
 
-use crate::error::{Error, Operation};
-use crate::follow::Follow;
-use crate::limits::{POLL_INTERVAL, VOLUME_RELEASE_WAIT};
-use crate::output::console::{note, print_line};
-use crate::output::screen::Screen;
+use crate::limits::VOLUME_RELEASE_WAIT;
 use crate::stack::copy::RemoteCopy;
 use crate::transport::Client;
 

@@ -1,11 +1,11 @@
 //! Builds a service's environment from its files, its own variables and the caller's.
 
 use shoal_compose::{Dialect, Stack, StackService};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
 
 use super::with_values;
-use crate::error::Error;
 use crate::flags::pair::{environment, variable_name};
-use crate::output::console::note;
 use crate::stack::files::{Reader, Variables};
 
 /// Returns the sorted variables. One `reader` serves all services, so that it bounds their total size.

@@ -9,12 +9,13 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use shoal_api::types::Task;
+use shoal_console::error::Error;
+use shoal_console::escape;
+use shoal_console::limits::POLL_INTERVAL;
+use shoal_console::streams::{note, print_bytes, print_line};
 use tokio::time::{sleep, timeout};
 
-use crate::error::Error;
-use crate::escape;
-use crate::limits::{LOG_DRAIN_WAIT, POLL_INTERVAL, STREAM_LINE_BYTES_MAX};
-use crate::output::console::{note, print_bytes, print_line};
+use crate::limits::{LOG_DRAIN_WAIT, STREAM_LINE_BYTES_MAX};
 use crate::stack::containers::container_id;
 use crate::transport::Client;
 use crate::transport::stream::{Channel, Frames, next_chunk};

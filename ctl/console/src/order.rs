@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// Compares two names in natural order.
-pub(crate) fn natural(left: &str, right: &str) -> Ordering {
+pub fn natural(left: &str, right: &str) -> Ordering {
     let (mut left, mut right) = (left, right);
     loop {
         let (left_part, left_rest) = part(left);

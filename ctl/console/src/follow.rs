@@ -7,28 +7,17 @@
 use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::error::{Error, Operation};
 use crate::limits::{POLL_INTERVAL, RELEASE_ERROR_TIMEOUT, TRANSIENT_ERROR_TIMEOUT};
-use crate::output::screen::Screen;
-
-/// The flags of every command that waits.
-#[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct WaitFlags {
-    /// Exit immediately instead of waiting for the result
-    #[arg(short, long)]
-    pub(crate) detach: bool,
-    /// Suppress progress output
-    #[arg(short, long)]
-    pub(crate) quiet: bool,
-}
+use crate::screen::Screen;
 
 /// The wait for one operation. Dropping it leaves the progress lines on screen, so that later output appears below them.
-pub(crate) struct Follow {
-    pub(crate) screen: Screen,
+#[derive(Debug)]
+pub struct Follow {
+    pub screen: Screen,
     operation: Operation,
     interrupt: Signal,
 }
@@ -38,13 +27,13 @@ type Step<'a> = Pin<&'a mut dyn Future<Output = Result<(), Error>>>;
 
 impl Follow {
     /// Starts to listen for Ctrl-C, after which `fetch` and `pause` fail with `Error::Interrupted`.
-    pub(crate) fn new(operation: Operation, screen: Screen) -> Result<Self, Error> {
+    pub fn new(operation: Operation, screen: Screen) -> Result<Self, Error> {
         let interrupt = signal(SignalKind::interrupt()).map_err(|source| Error::Signals { source })?;
         Ok(Self { screen, operation, interrupt })
     }
 
     /// Returns the result of `request`, which is repeated for a while if it fails with a transient error.
-    pub(crate) async fn fetch<T, F>(&mut self, request: impl Fn() -> F) -> Result<T, Error>
+    pub async fn fetch<T, F>(&mut self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -59,11 +48,11 @@ impl Follow {
     }
 
     /// Waits until the next poll is due.
-    pub(crate) async fn pause(&mut self) -> Result<(), Error> {
+    pub async fn pause(&mut self) -> Result<(), Error> {
         self.pause_for(POLL_INTERVAL).await
     }
 
-    pub(crate) async fn pause_for(&mut self, duration: Duration) -> Result<(), Error> {
+    pub async fn pause_for(&mut self, duration: Duration) -> Result<(), Error> {
         tokio::select! {
             () = sleep(duration) => Ok(()),
             _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),
@@ -71,7 +60,7 @@ impl Follow {
     }
 
     /// Returns the result of `work`, which Ctrl-C abandons.
-    pub(crate) async fn unless_interrupted<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
+    pub async fn unless_interrupted<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             outcome = work => Ok(outcome),
             _ = self.interrupt.recv() => Err(Error::Interrupted(self.operation.clone())),

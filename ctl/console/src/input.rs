@@ -11,11 +11,11 @@ use shoal_syntax::text::{self, EncodingError};
 
 use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
-use crate::output::console::note;
+use crate::streams::note;
 use crate::terminal::{INTERRUPT, TerminalMode};
 
 /// Reads a line from standard input. On a terminal, shows the prompt and disables echo.
-pub(crate) fn read_hidden(prompt: &str) -> Result<String, Error> {
+pub fn read_hidden(prompt: &str) -> Result<String, Error> {
     let failed = |source| Error::Input { source };
     let mut input = io::stdin().lock();
     if !input.is_terminal() {
@@ -34,7 +34,7 @@ pub(crate) fn read_hidden(prompt: &str) -> Result<String, Error> {
 }
 
 /// Reads a file of at most `limit` bytes.
-pub(crate) fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
+pub fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
     let bytes = if path == Path::new(STDIN) {
         read_bounded(io::stdin().lock(), limit)
     } else {
@@ -44,13 +44,13 @@ pub(crate) fn read(path: &Path, limit: u64) -> Result<Vec<u8>, Error> {
 }
 
 /// Reads a text file of at most `limit` bytes, in UTF-8 or UTF-16, and removes its byte order mark.
-pub(crate) fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
+pub fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
     text::decode(&read(path, limit)?).map_err(|source| encoding_error(path, source))
 }
 
 /// Like [`read_text`], for a format with `#` comments, in which bytes of another encoding are harmless. If there are
 /// any, also returns the error to report in case one of them, now U+FFFD, turns out to be in a value.
-pub(crate) fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Error>), Error> {
+pub fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Error>), Error> {
     let bytes = read(path, limit)?;
     let error = match text::decode(&bytes) {
         Ok(text) => return Ok((text, None)),
@@ -68,7 +68,7 @@ pub(crate) fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Op
 }
 
 /// Reads to the end, and fails after `limit` bytes.
-pub(crate) fn read_bounded(input: impl Read, limit: u64) -> io::Result<Vec<u8>> {
+pub fn read_bounded(input: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     input.take(limit + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > limit { Err(too_large(limit)) } else { Ok(bytes) }

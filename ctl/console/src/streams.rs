@@ -10,53 +10,53 @@ use crate::escape;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 
 /// Clears a terminal and moves the cursor to the top, before a live table is redrawn.
-pub(crate) const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
+pub const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Writes text to standard output. Newlines and tabs are kept, so values in `text` must already be escaped.
-pub(crate) fn print(text: &str) -> Result<(), Error> {
+pub fn print(text: &str) -> Result<(), Error> {
     print_bytes(escape::text(text).as_bytes())
 }
 
 /// Writes what a `Listing` or an `Inspection` rendered. They do their own escaping, because a template's output must
 /// reach a pipe unchanged.
-pub(crate) fn print_formatted(rendered: &str) -> Result<(), Error> {
+pub fn print_formatted(rendered: &str) -> Result<(), Error> {
     print_bytes(rendered.as_bytes())
 }
 
 /// Writes exactly one line to standard output; a newline in `line` is escaped.
-pub(crate) fn print_line(line: &str) -> Result<(), Error> {
+pub fn print_line(line: &str) -> Result<(), Error> {
     print_bytes((escape::line(line) + "\n").as_bytes())
 }
 
 /// Like [`print_line`], for standard error.
-pub(crate) fn print_error_line(line: &str) -> Result<(), Error> {
+pub fn print_error_line(line: &str) -> Result<(), Error> {
     print_error_bytes((escape::line(line) + "\n").as_bytes())
 }
 
 /// Writes raw bytes to standard output.
-pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Error> {
+pub fn print_bytes(bytes: &[u8]) -> Result<(), Error> {
     write_all(&mut io::stdout().lock(), bytes)
 }
 
 /// Writes raw bytes to standard error.
-pub(crate) fn print_error_bytes(bytes: &[u8]) -> Result<(), Error> {
+pub fn print_error_bytes(bytes: &[u8]) -> Result<(), Error> {
     write_all(&mut io::stderr().lock(), bytes)
 }
 
 /// Writes one line to standard error: warnings and notes that are not the command's result.
-pub(crate) fn note(line: &str) {
+pub fn note(line: &str) {
     // If standard error is closed, there is no way to report that.
     let _ignored = writeln!(io::stderr().lock(), "{}", escape::message(line));
 }
 
 /// Prints a warning and asks for confirmation.
-pub(crate) fn confirmed(warning: &str) -> Result<bool, Error> {
+pub fn confirmed(warning: &str) -> Result<bool, Error> {
     note(warning);
     agrees("Are you sure you want to continue?")
 }
 
 /// Asks a question. Anything other than yes, including end of input, means no.
-pub(crate) fn agrees(question: &str) -> Result<bool, Error> {
+pub fn agrees(question: &str) -> Result<bool, Error> {
     note(&format!("{question} [y/N]"));
     let mut answer = String::new();
     io::stdin().lock().take(CONFIRMATION_BYTES_MAX).read_line(&mut answer).map_err(|source| Error::Input { source })?;
@@ -64,7 +64,7 @@ pub(crate) fn agrees(question: &str) -> Result<bool, Error> {
 }
 
 /// Returns whether standard output is a terminal.
-pub(crate) fn is_terminal() -> bool {
+pub fn is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 

@@ -4,7 +4,7 @@ use crate::limits::FRAME_BYTES_MAX;
 
 /// Where the address was found, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AddressOrigin {
+pub enum AddressOrigin {
     Flag,
     ShoalHost,
     DockerHost,
@@ -38,7 +38,7 @@ impl AddressOrigin {
 
 /// An invalid address of a daemon.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HostError {
+pub enum HostError {
     #[error("unsupported scheme {0:?}: use unix:///path/to/socket, tcp://address:port or ssh://user@host")]
     Scheme(String),
     #[error("the path of the socket must be absolute, as in unix:///var/run/shoal.sock")]
@@ -55,7 +55,7 @@ pub(crate) enum HostError {
 
 /// An invalid multiplexed stream.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FrameError {
+pub enum FrameError {
     #[error("unknown channel {0} in a multiplexed stream")]
     Channel(u8),
     #[error("a frame of {0} bytes exceeds the limit of {FRAME_BYTES_MAX}")]

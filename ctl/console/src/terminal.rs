@@ -9,23 +9,23 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tc
 use crate::error::Error;
 
 /// Ctrl-C.
-pub(crate) const INTERRUPT: u8 = 3;
+pub const INTERRUPT: u8 = 3;
 
 /// A guard that holds the standard input terminal in a changed mode.
 #[derive(Debug)]
-pub(crate) struct TerminalMode {
+pub struct TerminalMode {
     before: Termios,
 }
 
 impl TerminalMode {
     /// Enters raw mode, in which every key goes to the container and none is interpreted locally.
-    pub(crate) fn raw() -> Result<Self, Error> {
+    pub fn raw() -> Result<Self, Error> {
         Self::enter(Termios::make_raw)
     }
 
     /// Disables echo except for the newline. [`INTERRUPT`] ends the line instead of killing the process, which would
     /// leave echo disabled.
-    pub(crate) fn hidden() -> Result<Self, Error> {
+    pub fn hidden() -> Result<Self, Error> {
         Self::enter(|mode| {
             mode.local_modes = (mode.local_modes - LocalModes::ECHO - LocalModes::ISIG) | LocalModes::ECHONL;
             mode.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT;
@@ -50,12 +50,12 @@ impl Drop for TerminalMode {
 }
 
 /// Returns the rows and columns of the terminal on standard output, if known.
-pub(crate) fn size() -> Option<(u16, u16)> {
+pub fn size() -> Option<(u16, u16)> {
     let size = tcgetwinsize(io::stdout()).ok()?;
     (size.ws_row > 0 && size.ws_col > 0).then_some((size.ws_row, size.ws_col))
 }
 
 /// Returns whether standard input is a terminal.
-pub(crate) fn stdin_is_terminal() -> bool {
+pub fn stdin_is_terminal() -> bool {
     io::stdin().is_terminal()
 }

@@ -9,7 +9,7 @@ use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 use super::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 
 /// Returns the code of an error for which dockerd or an older shoald has sent none.
-pub(crate) fn error_code(status: u16, message: &str) -> Option<ErrorCode> {
+pub fn error_code(status: u16, message: &str) -> Option<ErrorCode> {
     let has = |phrase| message.contains(phrase);
     match status {
         _ if has("update out of sequence") => Some(ErrorCode::OutOfSequence),
@@ -23,7 +23,7 @@ pub(crate) fn error_code(status: u16, message: &str) -> Option<ErrorCode> {
 }
 
 /// Returns whether a task waits for its local volumes or its home node.
-pub(crate) fn waits_for_volume(status: &TaskStatus) -> bool {
+pub fn waits_for_volume(status: &TaskStatus) -> bool {
     match status.reason {
         Some(reason) => matches!(reason, TaskReason::LocalVolume | TaskReason::Home),
         None => status.err.starts_with("its volume "),
@@ -31,27 +31,27 @@ pub(crate) fn waits_for_volume(status: &TaskStatus) -> bool {
 }
 
 /// Recognizes the error of a task whose process has exited, as opposed to one that could not start.
-pub(crate) fn is_exit(error: &str) -> bool {
+pub fn is_exit(error: &str) -> bool {
     error.starts_with("task: ")
 }
 
 /// Recognizes the error of a task that was stopped because a `post_start` command failed.
-pub(crate) fn is_post_start_failure(error: &str) -> bool {
+pub fn is_post_start_failure(error: &str) -> bool {
     error.starts_with("task: post_start failed")
 }
 
 /// Recognizes the error of a task that runs on while its health check fails.
-pub(crate) fn is_unhealthy(error: &str) -> bool {
+pub fn is_unhealthy(error: &str) -> bool {
     error.starts_with("unhealthy")
 }
 
 /// Recognizes the refusal to remove a network, a secret or a config that something uses.
-pub(crate) fn is_in_use(message: &str) -> bool {
+pub fn is_in_use(message: &str) -> bool {
     message.contains(" is in use by ")
 }
 
 /// Returns what has become of an update's canary, if it had one.
-pub(crate) fn update_reason(status: &UpdateStatus) -> Option<UpdateReason> {
+pub fn update_reason(status: &UpdateStatus) -> Option<UpdateReason> {
     match status.reason {
         None if status.message.starts_with("canary promoted") => Some(UpdateReason::CanaryPromoted),
         None if status.message.contains(" canary ") => Some(UpdateReason::CanaryFailed),
@@ -65,27 +65,27 @@ pub(super) fn is_unknown_route(message: &str) -> bool {
 }
 
 /// Recognizes the response of an older manager that has ignored all parts of a request for a plan.
-pub(crate) fn is_empty_plan(message: &str) -> bool {
+pub fn is_empty_plan(message: &str) -> bool {
     message.starts_with("nothing to plan")
 }
 
 /// Recognizes the usage error of an older `shoald`.
-pub(crate) fn is_unknown_flag(message: &str) -> bool {
+pub fn is_unknown_flag(message: &str) -> bool {
     message.contains("unexpected argument")
 }
 
 /// Returns whether a release's action, which is a line of `docker stack deploy`, creates an object.
-pub(crate) fn is_creation(action: &str) -> bool {
+pub fn is_creation(action: &str) -> bool {
     action.starts_with("Creating")
 }
 
 /// Rewords a release's action for a dry run.
-pub(crate) fn as_planned(action: &str) -> String {
+pub fn as_planned(action: &str) -> String {
     action.replacen("Creating ", "Would create ", 1).replacen("Updating ", "Would update ", 1)
 }
 
 /// Returns the shell's exit code for a command that could not be executed.
-pub(crate) fn command_code(message: &str) -> Option<u8> {
+pub fn command_code(message: &str) -> Option<u8> {
     if message.contains("permission denied") || message.contains("is a directory") {
         Some(EXIT_NOT_EXECUTABLE)
     } else if message.contains("executable file not found") || message.contains("no such file or directory") {

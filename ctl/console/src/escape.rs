@@ -9,22 +9,22 @@ use std::fmt::Write;
 use serde_json::Value;
 
 /// Escapes every control character. The result cannot start a new line or column.
-pub(crate) fn line(value: &str) -> String {
+pub fn line(value: &str) -> String {
     escape_except(value, &[])
 }
 
 /// Escapes every control character except newline and tab, for text that is already laid out.
-pub(crate) fn text(text: &str) -> String {
+pub fn text(text: &str) -> String {
     escape_except(text, &['\n', '\t'])
 }
 
 /// Escapes a warning or an error. Continuation lines are indented, so they cannot pass for another message.
-pub(crate) fn message(message: &str) -> String {
+pub fn message(message: &str) -> String {
     text(message.trim_end_matches('\n')).replace('\n', "\n  ")
 }
 
 /// Applies [`line`] to every key and string in `value`.
-pub(crate) fn strings(value: Value) -> Value {
+pub fn strings(value: Value) -> Value {
     match value {
         Value::String(string) => line(&string).into(),
         Value::Array(items) => items.into_iter().map(strings).collect(),

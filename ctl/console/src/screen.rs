@@ -7,32 +7,32 @@ use std::time::Instant;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::console::{is_terminal, print_error_line, print_line};
 use crate::error::Error;
 use crate::escape;
 use crate::limits::EVIDENCE_INTERVAL;
+use crate::streams::{is_terminal, print_error_line, print_line};
 
 /// A progress line, identified across updates by its `id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
-    pub(crate) id: String,
-    pub(crate) text: String,
+pub struct Line {
+    pub id: String,
+    pub text: String,
     /// The current and total amounts.
-    pub(crate) bar: Option<(u64, u64)>,
+    pub bar: Option<(u64, u64)>,
     /// The text changes at every poll, so without a terminal it is printed only every [`EVIDENCE_INTERVAL`].
-    pub(crate) changes_often: bool,
+    pub changes_often: bool,
 }
 
 impl Line {
     /// Creates a line without a progress bar.
-    pub(crate) fn new(id: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn new(id: impl Into<String>, text: impl Into<String>) -> Self {
         Self { id: id.into(), text: text.into(), bar: None, changes_often: false }
     }
 }
 
 /// Where progress is shown.
 #[derive(Debug)]
-pub(crate) enum Screen {
+pub enum Screen {
     Terminal { lines: MultiProgress, bars: HashMap<String, ProgressBar>, print: PrintLine },
     Plain { last: HashMap<String, (String, Option<Instant>)>, print: PrintLine },
     Quiet,
@@ -42,7 +42,7 @@ type PrintLine = fn(&str) -> Result<(), Error>;
 
 /// Less progress than a terminal could show, which a flag asks of the whole process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Restriction {
+pub enum Restriction {
     Plain = 1,
     Quiet = 2,
 }
@@ -50,7 +50,7 @@ pub(crate) enum Restriction {
 static RESTRICTION: AtomicU8 = AtomicU8::new(0);
 
 /// Applies to the screens that are created afterwards. Of several restrictions, the strictest holds.
-pub(crate) fn restrict(restriction: Restriction) {
+pub fn restrict(restriction: Restriction) {
     RESTRICTION.fetch_max(restriction as u8, Ordering::Relaxed);
 }
 
@@ -59,7 +59,7 @@ fn is_restricted_to(restriction: Restriction) -> bool {
 }
 
 impl Screen {
-    pub(crate) fn new(quiet: bool) -> Self {
+    pub fn new(quiet: bool) -> Self {
         if quiet || is_restricted_to(Restriction::Quiet) {
             Self::Quiet
         } else if is_terminal() && !is_restricted_to(Restriction::Plain) {
@@ -71,7 +71,7 @@ impl Screen {
     }
 
     /// Like [`Self::new`], for a command whose standard output is its result.
-    pub(crate) fn on_stderr(quiet: bool) -> Self {
+    pub fn on_stderr(quiet: bool) -> Self {
         if quiet || is_restricted_to(Restriction::Quiet) {
             Self::Quiet
         } else if io::stderr().is_terminal() && !is_restricted_to(Restriction::Plain) {
@@ -83,17 +83,17 @@ impl Screen {
     }
 
     /// Returns whether the process shows no progress, whatever a command asks for.
-    pub(crate) fn is_silenced() -> bool {
+    pub fn is_silenced() -> bool {
         is_restricted_to(Restriction::Quiet)
     }
 
     /// Returns whether lines are updated in place. Only then should they show counts, so that a pipe gets few lines.
-    pub(crate) fn is_live(&self) -> bool {
+    pub fn is_live(&self) -> bool {
         matches!(self, Self::Terminal { .. })
     }
 
     /// Replaces the displayed lines with `shown`, removing any others.
-    pub(crate) fn replace(&mut self, shown: &[Line]) -> Result<(), Error> {
+    pub fn replace(&mut self, shown: &[Line]) -> Result<(), Error> {
         if let Self::Terminal { lines, bars, .. } = self {
             bars.retain(|id, bar| {
                 let kept = shown.iter().any(|line| line.id == *id);
@@ -107,7 +107,7 @@ impl Screen {
     }
 
     /// Shows one line, replacing an earlier one with the same ID.
-    pub(crate) fn show(&mut self, line: &Line) -> Result<(), Error> {
+    pub fn show(&mut self, line: &Line) -> Result<(), Error> {
         match self {
             Self::Quiet => {}
             Self::Plain { last, print } => {
@@ -131,7 +131,7 @@ impl Screen {
     }
 
     /// Prints a permanent line that progress updates do not overwrite.
-    pub(crate) fn print_line(&mut self, text: &str) -> Result<(), Error> {
+    pub fn print_line(&mut self, text: &str) -> Result<(), Error> {
         match self {
             Self::Quiet => Ok(()),
             Self::Plain { print, .. } => print(text),
@@ -140,7 +140,7 @@ impl Screen {
     }
 
     /// Leaves the lines on screen, so that later output appears below them.
-    pub(crate) fn close(&mut self) {
+    pub fn close(&mut self) {
         if let Self::Terminal { bars, .. } = self {
             bars.values().for_each(ProgressBar::abandon);
         }
@@ -161,4 +161,4 @@ fn draw(bar: &ProgressBar, line: &Line) {
 }
 
 /// The prefix of the convergence verification countdown.
-pub(crate) const COUNTDOWN: &str = "Waiting ";
+pub const COUNTDOWN: &str = "Waiting ";

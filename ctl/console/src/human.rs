@@ -3,12 +3,12 @@
 use time::{OffsetDateTime, UtcOffset};
 
 /// Formats the time elapsed since a Unix timestamp in seconds.
-pub(crate) fn age_unix(instant: i64, now: OffsetDateTime) -> String {
+pub fn age_unix(instant: i64, now: OffsetDateTime) -> String {
     duration(now.unix_timestamp() - instant)
 }
 
 /// Formats a time as Go does.
-pub(crate) fn timestamp(instant: OffsetDateTime) -> String {
+pub fn timestamp(instant: OffsetDateTime) -> String {
     let instant = instant.to_offset(UtcOffset::UTC);
     let (date, time) = (instant.date(), instant.time());
     let fraction = match instant.nanosecond() {
@@ -19,12 +19,12 @@ pub(crate) fn timestamp(instant: OffsetDateTime) -> String {
 }
 
 /// Formats a Unix timestamp in seconds as Go does. Returns an empty string if it is out of range.
-pub(crate) fn timestamp_unix(seconds: i64) -> String {
+pub fn timestamp_unix(seconds: i64) -> String {
     OffsetDateTime::from_unix_timestamp(seconds).map(timestamp).unwrap_or_default()
 }
 
 /// Formats a duration in seconds, such as "About a minute".
-pub(crate) fn duration(seconds: i64) -> String {
+pub fn duration(seconds: i64) -> String {
     let minutes = seconds / 60;
     // Round hours to the nearest, as Docker does.
     let hours = (seconds + 1800) / 3600;
@@ -44,23 +44,23 @@ pub(crate) fn duration(seconds: i64) -> String {
 }
 
 /// Formats a size in powers of 1000 with `digits` significant digits: `7.8MB`.
-pub(crate) fn size(bytes: i64, digits: usize) -> String {
+pub fn size(bytes: i64, digits: usize) -> String {
     scaled(bytes, 1000.0, &["B", "kB", "MB", "GB", "TB", "PB", "EB"], digits)
 }
 
 /// Formats a size in powers of 1024: `64MiB`.
-pub(crate) fn size_binary(bytes: i64) -> String {
+pub fn size_binary(bytes: i64) -> String {
     scaled(bytes, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 4)
 }
 
 /// Returns the first twelve characters of an ID, without the algorithm prefix.
-pub(crate) fn short_id(id: &str) -> &str {
+pub fn short_id(id: &str) -> &str {
     let id = id.strip_prefix("sha256:").unwrap_or(id);
     id.char_indices().nth(SHORT_ID).map_or(id, |(end, _)| &id[..end])
 }
 
 /// Truncates `text` to at most `width` characters, ending in an ellipsis if it was shortened.
-pub(crate) fn ellipsis(text: &str, width: usize) -> String {
+pub fn ellipsis(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }
@@ -68,7 +68,7 @@ pub(crate) fn ellipsis(text: &str, width: usize) -> String {
 }
 
 /// Converts the first letter to upper case and leaves the rest unchanged.
-pub(crate) fn capitalised(text: &str) -> String {
+pub fn capitalised(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }

@@ -4,13 +4,13 @@
 use crate::escape;
 
 /// Lines up `rows`, one line each, the last column unpadded. Control characters in cells are escaped.
-pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
+pub fn aligned(rows: &[Vec<String>]) -> String {
     let escaped = |row: &Vec<String>| row.iter().map(|cell| escape::line(cell)).collect();
     aligned_verbatim(&rows.iter().map(escaped).collect::<Vec<_>>())
 }
 
 /// Like [`aligned`], for cells whose values are already escaped.
-pub(super) fn aligned_verbatim(rows: &[Vec<String>]) -> String {
+pub fn aligned_verbatim(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
         .map(|column| {

@@ -3,7 +3,7 @@
 //!
 //! Every part of the client returns [`Error`]. One that only a single command has travels as a [`Diagnosis`].
 
-pub(crate) mod daemon_text;
+pub mod daemon_text;
 mod transport;
 
 use std::error::Error as _;
@@ -16,30 +16,30 @@ use shoal_values::refusal::Refusal;
 
 use crate::escape;
 use daemon_text::{command_code, image_hint, swarm_hint};
-pub(crate) use transport::{AddressOrigin, FrameError, HostError};
+pub use transport::{AddressOrigin, FrameError, HostError};
 
 /// The command succeeded.
-pub(crate) const EXIT_SUCCESS: u8 = 0;
+pub const EXIT_SUCCESS: u8 = 0;
 /// The command failed, its arguments conflict, or a service did not converge.
-pub(crate) const EXIT_FAILED: u8 = 1;
+pub const EXIT_FAILED: u8 = 1;
 /// `status`: the worst problem is a warning.
-pub(crate) const EXIT_WARNING: u8 = 2;
+pub const EXIT_WARNING: u8 = 2;
 /// `status`: a problem is critical.
-pub(crate) const EXIT_CRITICAL: u8 = 3;
+pub const EXIT_CRITICAL: u8 = 3;
 /// The template of `info` or `events` is invalid. Matches Docker.
-pub(crate) const EXIT_FORMAT: u8 = 64;
+pub const EXIT_FORMAT: u8 = 64;
 /// A flag is invalid, or `run` itself failed. Matches Docker, which leaves lower codes to the container's command.
-pub(crate) const EXIT_USAGE: u8 = 125;
+pub const EXIT_USAGE: u8 = 125;
 /// `exec` and `run`: the command exists but is not executable.
-pub(crate) const EXIT_NOT_EXECUTABLE: u8 = 126;
+pub const EXIT_NOT_EXECUTABLE: u8 = 126;
 /// `exec` and `run`: the command does not exist.
-pub(crate) const EXIT_NOT_FOUND: u8 = 127;
+pub const EXIT_NOT_FOUND: u8 = 127;
 /// Interrupted by Ctrl-C.
-pub(crate) const EXIT_INTERRUPTED: u8 = 130;
+pub const EXIT_INTERRUPTED: u8 = 130;
 
 /// The errors that any command can have, by cause.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error("{message}")]
     Usage { message: String, hint: String },
     #[error("invalid daemon address {value:?}")]
@@ -121,10 +121,10 @@ pub(crate) enum Error {
 
 /// An error of a type that only its command knows.
 #[derive(Debug)]
-pub(crate) struct Diagnosis {
-    pub(crate) error: Box<dyn std::error::Error + Send + Sync>,
-    pub(crate) hint: Option<String>,
-    pub(crate) exit_code: u8,
+pub struct Diagnosis {
+    pub error: Box<dyn std::error::Error + Send + Sync>,
+    pub hint: Option<String>,
+    pub exit_code: u8,
 }
 
 impl fmt::Display for Diagnosis {
@@ -141,7 +141,7 @@ impl std::error::Error for Diagnosis {
 
 /// An operation that continues after Ctrl-C has stopped the wait for it.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum Operation {
+pub enum Operation {
     #[error("the operation continues in the background")]
     Service { service: String },
     #[error("the release continues in the background: see `shoal stack history {stack}`")]
@@ -177,7 +177,7 @@ impl From<Vec<Refusal>> for Error {
 
 impl Error {
     /// Combines failures into one result: `Ok` for none, the error itself for one, and `Several` otherwise.
-    pub(crate) fn all(mut failures: Vec<Self>) -> Result<(), Self> {
+    pub fn all(mut failures: Vec<Self>) -> Result<(), Self> {
         match failures.len() {
             0 => Ok(()),
             1 => Err(failures.remove(0)),
@@ -186,23 +186,23 @@ impl Error {
     }
 
     /// Returns an error that the user can correct by following `hint`.
-    pub(crate) fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::Usage { message: message.into(), hint: hint.into() }
     }
 
     /// Returns a function that describes an I/O error as a failure to `verb` the local file at `path`.
-    pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+    pub fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
         move |source| Self::Local { action: format!("{verb} {}", path.display()), source }
     }
 
     /// Returns a command's own error, if this is one of that type.
-    pub(crate) fn downcast_ref<T: std::error::Error + 'static>(&self) -> Option<&T> {
+    pub fn downcast_ref<T: std::error::Error + 'static>(&self) -> Option<&T> {
         let Self::Command(diagnosis) = self else { return None };
         diagnosis.error.downcast_ref()
     }
 
     /// Replaces the daemon's 404 message with the one that Docker's client prints for some commands.
-    pub(crate) fn or_no_such(self, kind: &'static str, name: &str) -> Self {
+    pub fn or_no_such(self, kind: &'static str, name: &str) -> Self {
         match self {
             Self::Api { status: 404, .. } => Self::NotFound { kind, name: name.to_owned() },
             other => other,
@@ -210,7 +210,7 @@ impl Error {
     }
 
     /// Recognizes the response of a daemon that lacks one of Shoal's own routes.
-    pub(crate) fn or_unsupported(self) -> Self {
+    pub fn or_unsupported(self) -> Self {
         match self {
             Self::Api { action, status: 404, message, .. } if daemon_text::is_unknown_route(&message) => {
                 Self::Unsupported { action }
@@ -220,7 +220,7 @@ impl Error {
     }
 
     /// Returns whether this is a transient problem of the daemon or the connection, and not about the request.
-    pub(crate) fn is_transient(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Api { status, .. } => *status >= 500,
             Self::Transport { .. } | Self::Body { .. } | Self::Connect { .. } | Self::Handshake { .. } => true,
@@ -229,7 +229,7 @@ impl Error {
     }
 
     /// Returns the exit code, which identifies the kind of failure for scripts.
-    pub(crate) fn exit_code(&self) -> u8 {
+    pub fn exit_code(&self) -> u8 {
         match self {
             Self::Command(error) => error.exit_code,
             Self::Interrupted(_) => EXIT_INTERRUPTED,
@@ -243,7 +243,7 @@ impl Error {
     }
 
     /// Returns the text for standard error: the error, its causes, and a hint if there is one.
-    pub(crate) fn report(&self) -> String {
+    pub fn report(&self) -> String {
         match self {
             Self::OutputClosed => return String::new(),
             Self::Several(errors) => return errors.iter().map(Self::report).collect(),
@@ -315,10 +315,7 @@ impl Error {
 }
 
 /// Runs `action` for each name in turn, and returns the results and the errors. A failure does not stop the rest.
-pub(crate) async fn try_each<T>(
-    names: &[String],
-    action: impl AsyncFn(&str) -> Result<T, Error>,
-) -> (Vec<T>, Vec<Error>) {
+pub async fn try_each<T>(names: &[String], action: impl AsyncFn(&str) -> Result<T, Error>) -> (Vec<T>, Vec<Error>) {
     let mut results = Vec::new();
     let mut failures = Vec::new();
     for name in names {
@@ -331,7 +328,7 @@ pub(crate) async fn try_each<T>(
 }
 
 /// Formats a cause. OS errors are formatted as Docker does, in lower case and without the error number.
-pub(crate) fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
+pub fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
     let text = cause.to_string();
     match text.split_once(" (os error ") {
         Some((message, _)) if cause.is::<io::Error>() => message.to_lowercase(),
@@ -340,10 +337,10 @@ pub(crate) fn reason(cause: &(dyn std::error::Error + 'static)) -> String {
 }
 
 /// The error action for `exec`, whose failures have their own exit codes.
-pub(crate) const EXEC: &str = "run the command in the container";
+pub const EXEC: &str = "run the command in the container";
 
 /// The error action for starting a container, whose failures have their own exit codes in `run`.
-pub(crate) const START: &str = "start the container";
+pub const START: &str = "start the container";
 
 /// Returns the hint for an error reported by the daemon.
 fn api_hint(action: &str, status: u16, code: Option<ErrorCode>, message: &str) -> Option<String> {
