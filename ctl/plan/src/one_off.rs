@@ -26,6 +26,8 @@ use crate::uses::Uses;
 /// The longest name of a service.
 const NAME_LENGTH_MAX: usize = 63;
 
+const RELEASE_FIRST: &str = "run `shoal compose up --detach` with the same files first, or use another --project-name";
+
 /// Adds the template for a service, and returns its name. `suffix` makes that name unique.
 pub fn add_template(stack: &mut Stack, service: &str, suffix: &str) -> Option<String> {
     let mut template = stack.services.iter().find(|it| it.spec.name == service)?.clone();
@@ -197,7 +199,7 @@ fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<Strin
     for mount in mounts {
         let target = normalize(Path::new(&mount.target));
         if !is_anonymous(mount) {
-            let subpath = mount.volume_options.as_ref().map_or("", |options| &options.subpath);
+            let subpath = subpath(mount);
             described.insert(format!("{:?} {} {subpath} {target:?} {}", mount.kind, mount.source, mount.read_only));
         } else if has_read_only_root || mounts.iter().any(|outer| !is_anonymous(outer) && is_below(mount, outer)) {
             described.insert(format!("anonymous {target:?}"));
@@ -226,6 +228,10 @@ fn is_anonymous(mount: &Mount) -> bool {
     stands_for_anonymous(mount) || (mount.kind == Some(MountType::Volume) && mount.source.is_empty())
 }
 
+fn subpath(mount: &Mount) -> &str {
+    mount.volume_options.as_ref().map_or("", |options| &options.subpath)
+}
+
 fn has_same_target(one: &Mount, other: &Mount) -> bool {
     normalize(Path::new(&one.target)) == normalize(Path::new(&other.target))
 }
@@ -240,16 +246,45 @@ pub(crate) fn check_dependencies(input: Input<'_>, uses: &Uses<'_>, decisions: &
     let mut refusals = Vec::new();
     for service in &input.stack.services {
         let name = &service.spec.name;
-        let is_left = input.intent.one_off.is_some() && input.is_selected(name) && keeps_definition(input, name);
-        let Some(deployed) = input.swarm.deployed(name).filter(|_| is_left) else { continue };
+        let Some(deployed) = dependency_left_as_deployed(input, name) else { continue };
         if let Some(target) = target_with_other_data(&service.spec, deployed, uses, decisions) {
             refusals.push(Refusal::new(
                 format!("service {} has other data at {target} than these files name", service.key),
-                "run `shoal compose up --detach` with the same files first, or use another --project-name",
+                RELEASE_FIRST,
             ));
         }
     }
     refusals
+}
+
+/// Refuses a run whose dependency is left as it is deployed, although the files may point it at other data by its
+/// variables or its command. `request` has the services with their variables.
+///
+/// # Errors
+/// Fails for the first such dependency that is a job or writes to a mount.
+pub fn check_dependency_settings(input: Input<'_>, request: &ReleaseRequest) -> Result<(), Refusal> {
+    for wanted in request.services.iter().map(|service| &service.spec) {
+        let Some(deployed) = dependency_left_as_deployed(input, &wanted.name) else { continue };
+        let writes_data = mounts(deployed).any(|mount| !mount.read_only && !mount.source.is_empty());
+        let is_job = deployed.mode.replicated_job.is_some();
+        if (writes_data || is_job) && !has_same_process(wanted, deployed) {
+            let problem =
+                format!("service {} has other variables or another command than these files give it", wanted.name);
+            return Err(Refusal::new(problem, format!("{RELEASE_FIRST}; to use it as it is, add --no-deps")));
+        }
+    }
+    Ok(())
+}
+
+fn dependency_left_as_deployed<'a>(input: Input<'a>, name: &str) -> Option<&'a ServiceSpec> {
+    let is_left = input.intent.one_off.is_some() && input.is_selected(name) && keeps_definition(input, name);
+    if is_left { input.swarm.deployed(name) } else { None }
+}
+
+fn has_same_process(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let Some((one, other)) = container(one).zip(container(other)) else { return true };
+    let has_same_variables = BTreeSet::from_iter(&one.env) == BTreeSet::from_iter(&other.env);
+    has_same_variables && one.command == other.command && one.args == other.args
 }
 
 /// Returns a target at which the deployed service writes to data that the files do not name there.
@@ -261,7 +296,7 @@ fn target_with_other_data<'a>(
 ) -> Option<&'a str> {
     for used in mounts(deployed).filter(|mount| !mount.read_only && !mount.source.is_empty()) {
         let is_named = match mounts(written).find(|named| has_same_target(named, used)) {
-            Some(named) => names_same_data(named, used, uses, decisions),
+            Some(named) => !named.read_only && names_same_data(named, used, uses, decisions),
             // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
             None => {
                 let is_part_of_bind = mounts(written).any(|outer| is_bind(outer) && is_below(used, outer));
@@ -287,7 +322,8 @@ fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {
 
 fn names_same_data(named: &Mount, used: &Mount, uses: &Uses<'_>, decisions: &Decisions) -> bool {
     if !is_bind(named) {
-        return named.source == used.source || (is_anonymous(named) && stands_for_anonymous(used));
+        let is_same_volume = named.source == used.source && subpath(named) == subpath(used);
+        return is_same_volume || (is_anonymous(named) && stands_for_anonymous(used));
     }
     match uses.path_of(named).and_then(|path| decisions.get_key_value(path)) {
         Some((path, Storage::Copy(volume))) => volume.name == used.source && volume.mounted_path(used) == *path,

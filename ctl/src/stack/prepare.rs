@@ -6,7 +6,7 @@ use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Plan, Recreate, SwarmFacts, check_old_swarm, forbid_creation,
-    let_complete, protected_secrets, unedited_secrets,
+    let_complete, one_off, protected_secrets, unedited_secrets,
 };
 
 use super::disk::LocalDisk;
@@ -82,6 +82,7 @@ impl Preparation<'_> {
         let input = Input { stack, intent, swarm, disk: &disk };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
+        one_off::check_dependency_settings(input, &prepared.request)?;
         if swarm.is_current() && plan.new_paths().next().is_some() {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
             plan.check_other_stacks(&others)?.iter().for_each(|warning| note(warning));

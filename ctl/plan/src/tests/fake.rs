@@ -146,6 +146,7 @@ impl World {
             services.push(ReleaseService { spec, ..ReleaseService::default() });
         }
         self.request = ReleaseRequest { services, ..ReleaseRequest::default() };
+        one_off::check_dependency_settings(input, &self.request).map_err(|refusal| vec![refusal])?;
         self.notes.extend(plan.adapt(&mut self.request, &images));
         let directories = plan.transfers.directories.clone();
         self.disk.entries.extend(directories.into_iter().map(|path| (path, Found::EmptyDirectory)));

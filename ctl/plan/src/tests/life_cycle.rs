@@ -338,10 +338,18 @@ fn a_run_does_not_reach_other_data_through_a_dependency() {
     assert_eq!(run(&mut world, services), "shop_app false");
     assert_eq!(*world.spec("db"), deployed);
     let test = services.replace("named", "scratch");
-    for (volumes, target) in [("scratch:/n", "/n"), ("", "/n"), ("named:/n, /n/rows", "/n/rows")] {
+    for (volumes, target) in [
+        ("scratch:/n", "/n"),
+        ("", "/n"),
+        ("named:/n:ro", "/n"),
+        ("{type: volume, source: named, target: /n, volume: {subpath: test}}", "/n"),
+        ("named:/n, /n/rows", "/n/rows"),
+    ] {
         let refusal = format!("service db has other data at {target} than these files name");
         assert_eq!(run(&mut world, &services.replace("named:/n", volumes)), refusal);
     }
+    let redirected = services.replace("db: {", "db: {environment: [PGDATA=/tmp], ");
+    assert!(run(&mut world, &redirected).starts_with("service shop_db has other variables"));
 
     let mut world = World::elsewhere();
     world.up(services);
