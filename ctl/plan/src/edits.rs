@@ -214,19 +214,22 @@ impl<'a> Comparison<'a> {
         let Some((known, file)) = record.files.get_mut(path).zip(self.local.get(path)) else { return };
         if let Some(sent) = known.sent.as_mut().filter(|sent| self.is_same(file, sent)) {
             *sent = self.version(file);
-        } else if file.state.kind != FileKind::Directory && !self.has_own_version(path) {
-            known.also_in = Some(self.update.checkout.clone());
+            return;
+        }
+        let is_of_other_checkout = file.state.kind != FileKind::Directory && !self.has_own_version(path);
+        if is_of_other_checkout && !known.was_also_in(&self.update.checkout) {
+            known.also_in.push(self.update.checkout.clone());
         }
     }
 
     /// Returns whether the user may expect a missing file to be gone from the copy too.
     fn may_expect_deletion(&self, path: &str) -> bool {
-        let Some(FileRecord { sent, own, also_in }) = self.record.files.get(path) else { return false };
+        let Some(known @ FileRecord { sent, own, .. }) = self.record.files.get(path) else { return false };
         let checkout = &self.update.checkout;
         let is_file = |version: &Version| *version != Version::unknown() && version.state.kind != FileKind::Directory;
         match own.get(checkout) {
             Some(fetched) => fetched.as_ref().is_some_and(is_file) && self.has_mounted_path_above(path),
-            None if also_in.as_ref() == Some(checkout) => self.has_mounted_path_above(path),
+            None if known.was_also_in(checkout) => self.has_mounted_path_above(path),
             None => own.is_empty() && sent.as_ref().is_some_and(is_file),
         }
     }

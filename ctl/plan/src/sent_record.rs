@@ -58,12 +58,18 @@ pub struct FileRecord {
     /// By checkout: the version that it fetched or restored, with its later edits. `None` if it fetched a deletion.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub own: BTreeMap<String, Option<Version>>,
-    /// The last checkout that has had one of those versions without fetching it, as through version control.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub also_in: Option<String>,
+    /// The first two checkouts that have had one of those versions without fetching it. Two show that the file is under
+    /// version control.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub also_in: Vec<String>,
 }
 
 impl FileRecord {
+    /// Returns whether the checkout has probably had a version that another has fetched.
+    pub(crate) fn was_also_in(&self, checkout: &String) -> bool {
+        self.also_in.len() > 1 || self.also_in.contains(checkout)
+    }
+
     /// Records that a checkout has sent the file in this state.
     pub(crate) fn supersede(&mut self, sent: &FileState) {
         for version in self.sent.iter_mut().chain(self.own.values_mut().flatten()) {

@@ -68,15 +68,16 @@ impl Comparison<'_> {
         for (path, known) in outcome.record.files.iter_mut() {
             if self.covers(path) && !self.local.contains_key(path) {
                 known.sent = None;
-                known.also_in = None;
+                known.also_in.clear();
                 known.own.remove(checkout);
             }
         }
         for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
             let found = remote.get(path);
             let new = self.with_owner(path, &file.state, found);
-            // The mode that a service has set stays, unless the user has changed it too.
-            let has_new_mode = self.base(path).is_some_and(|base| base.state.mode != new.mode);
+            // The mode that a service has set stays, unless the user has changed it too, or names the file.
+            let is_named_file = new.kind == FileKind::File && self.is_named(path);
+            let has_new_mode = is_named_file || self.base(path).is_some_and(|base| base.state.mode != new.mode);
             let differs = |found: &FileState| !found.has_same_content(&new) || (has_new_mode && found.mode != new.mode);
             if found.is_none_or(differs) {
                 outcome.edits.push(self.edit(path, found, new.clone()));
@@ -180,7 +181,7 @@ impl Comparison<'_> {
         for (path, known) in record.files.iter_mut() {
             let is_gone = self.covers(path) && !remote.contains_key(path) && !now.contains_key(path);
             if is_gone {
-                known.also_in = None;
+                known.also_in.clear();
             }
             // The record keeps the sent version, so that other checkouts do not send it again.
             if is_gone && known.sent.is_some() {

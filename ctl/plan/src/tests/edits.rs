@@ -336,6 +336,10 @@ fn deleting_a_file_that_another_checkout_has_brought_causes_a_warning() {
     assert!(kept(&copy).is_empty());
     copy.up(&files("a=1 site=1")).unwrap();
     assert_eq!(kept(&copy), ["files/data/site"]);
+    copy.use_checkout("pipeline");
+    copy.up(&files("a=1 site=1")).unwrap();
+    copy.use_checkout("next pipeline");
+    assert_eq!(kept(&copy), ["files/data/site"]);
     copy.replace(&files("a=1"));
     assert!(kept(&copy).is_empty());
 }
@@ -354,6 +358,9 @@ fn a_changed_mode_is_sent_although_the_copy_has_another_umask() {
         let edits = copy.compare(&with_mode(local)).send(&states(&copy.files)).unwrap().edits;
         assert_eq!(edits[0].new.as_ref().unwrap().mode, expected);
     }
+    copy.update.paths = BTreeMap::from([("/p/shop/data/a".into(), MountedPath::default())]);
+    let edits = copy.compare(&with_mode(0o664)).replace(&states(&copy.files)).edits;
+    assert_eq!(edits[0].new.as_ref().unwrap().mode, 0o664);
 }
 
 #[test]
