@@ -39,7 +39,7 @@ enum Verdict {
 impl From<Condition> for Goal {
     fn from(condition: Condition) -> Self {
         match condition {
-            Condition::Healthy => Self::Healthy,
+            Condition::Healthy => Self::HealthyDependency,
             Condition::Completed => Self::Completed,
         }
     }
@@ -65,12 +65,8 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
     for written in stack.services.iter().filter(|service| selected.contains(&service.spec.name)) {
         let service = Service { spec: written.spec.clone(), ..Service::default() };
         for (name, condition) in order::conditions(&stack.name, &service) {
-            let goal = match condition {
-                Condition::Healthy => Goal::HealthyDependency,
-                Condition::Completed => Goal::Completed,
-            };
             if selected.contains(&name) && !written.optional_dependencies.contains(&name) {
-                goals.insert(name, goal);
+                goals.insert(name, Goal::from(condition));
             }
         }
     }

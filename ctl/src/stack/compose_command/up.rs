@@ -203,7 +203,11 @@ pub(super) async fn up(
         Then::Attach => {
             let services = args.attach.services(&selection, !args.selection.services.is_empty(), project)?;
             let session = Session::new(client, stack, services, &args.attach, options, stop_seconds).await?;
-            return session.run(release(client, deploy, &selection, stop_seconds)).await;
+            let start = async {
+                release(client, deploy, &selection, stop_seconds).await?;
+                readiness::await_conditions(client, &selection.stack, &selection.selected).await
+            };
+            return session.run(start).await;
         }
     }
     Ok(EXIT_SUCCESS)

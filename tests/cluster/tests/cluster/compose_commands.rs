@@ -156,8 +156,10 @@ fn a_dependency_that_exits_or_has_no_health_check_is_not_healthy() {
         ("command: [sleep, '1']\n    healthcheck: {test: 'false', interval: 1h}", "exited (0)"),
     ] {
         project.write("compose.yaml", &file.replace("KEYS", keys));
-        let failed = project.shoal("compose up -d");
-        assert!(failed.code == 1 && failed.err.contains(reason), "{keys}: {}", failed.err);
+        for command in ["compose up -d", "compose up --abort-on-container-exit", "compose start"] {
+            let failed = project.shoal(command);
+            assert!(failed.code == 1 && failed.err.contains(reason), "{command}, {keys}: {}", failed.err);
+        }
     }
 }
 
