@@ -44,9 +44,16 @@ fn image_name(stack: &str, service: &str) -> String {
     format!("{stack}-{service}").to_lowercase()
 }
 
-/// Returns the keys of the services that have a `build`.
-pub(super) fn buildable_services(document: &mut Value) -> BTreeSet<String> {
-    services(document).filter(|(_, service)| !service["build"].is_null()).map(|(name, _)| name.clone()).collect()
+/// Returns the names of the images that a document's services build.
+#[must_use]
+pub fn built_images(document: &Value, stack: &str) -> BTreeSet<String> {
+    let mut images = BTreeSet::new();
+    for (key, service) in document["services"].as_object().into_iter().flatten() {
+        if !service["build"].is_null() {
+            images.insert(service["image"].as_str().map_or_else(|| image_name(stack, key), str::to_owned));
+        }
+    }
+    images
 }
 
 /// For a command that builds nothing, gives each service without an `image` the one that an earlier build has left on
@@ -130,11 +137,10 @@ mod tests {
         let base = Base { directory: Path::new("/shop"), home: None };
         let context = StackContext { stack: "shop", base, dialect: Dialect::Project, builds: false };
         let stack = read(parse("services: {web: {build: .}, api: {build: ., image: own}}").unwrap(), context).unwrap();
-        for (key, image, pull) in [("web", "shop-web", Pull::Built), ("api", "own", Pull::Always)] {
+        for (key, image, pull) in [("web", "shop-web", Pull::Built), ("api", "own", Pull::Unset)] {
             let service = stack.services.iter().find(|service| service.key == key).unwrap();
             assert_eq!(service.spec.task_template.container_spec.as_ref().unwrap().image, image);
             assert_eq!((service.pull, &service.build), (pull, &None));
-            assert!(service.is_buildable);
         }
         assert!(stack.ignored.is_empty());
     }

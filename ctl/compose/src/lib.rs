@@ -45,7 +45,7 @@ use shoal_api::types::{
 };
 
 pub use binds::{DeclaredBind, add_mounts, declared_binds};
-pub use build::Build;
+pub use build::{Build, built_images};
 use container_file::ContainerFile;
 pub use dotenv::parse_dotenv;
 pub use error::{StackError, VariableError, YamlError};
@@ -79,6 +79,8 @@ pub struct Stack {
     pub warnings: Vec<String>,
     /// The services of inactive profiles, which a deploy neither changes nor prunes.
     pub inactive_services: Vec<String>,
+    /// The images that services of any profile build, even if the command builds nothing.
+    pub built_images: BTreeSet<String>,
     /// The services that set the failure action `pause`, which a spec cannot tell from the default.
     pub fail_fast: Vec<String>,
     /// In a project: the bind mounts of all services, also of those in `inactive_services`.
@@ -136,8 +138,6 @@ pub struct StackService {
     pub env_files: Vec<EnvFile>,
     pub pre_start: Vec<OneOffSpec>,
     pub build: Option<Build>,
-    /// It belongs to a project and has a `build` key, even if the command builds nothing.
-    pub is_buildable: bool,
     /// It is a job only because another service waits for it to complete.
     pub is_implied_job: bool,
     /// The full names of the dependencies that have `required: false`.
@@ -155,8 +155,12 @@ pub struct StackService {
 /// When to ask a registry for an image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pull {
+    /// The file has no `pull_policy`. A registry is asked, unless the project builds the image.
     #[default]
+    Unset,
     Always,
+    /// As without a policy, but `up` builds the image in any case.
+    Build,
     Missing,
     Never,
     /// Its name is that of an earlier build, so no registry has it.
@@ -191,16 +195,12 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     if context.dialect != Dialect::Project {
         return convert(document, context, &BTreeSet::new());
     }
-    let buildable = build::buildable_services(&mut document);
     let built = if context.builds { BTreeSet::new() } else { build::name_built_images(&mut document, context.stack) };
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
     let mut stack = convert(document, context, &findings.without_restart)?;
-    for service in &mut stack.services {
-        service.is_buildable = buildable.contains(&service.key);
-        if built.contains(&service.key) {
-            service.pull = Pull::Built;
-        }
+    for service in stack.services.iter_mut().filter(|service| built.contains(&service.key)) {
+        service.pull = Pull::Built;
     }
     Ok(Stack { warnings: findings.warnings, ..stack })
 }

@@ -124,11 +124,13 @@ fn pull(policy: &str, service: &str, scope: &Scope<'_>) -> Pull {
     match policy {
         "missing" | "if_not_present" => return Pull::Missing,
         "never" => return Pull::Never,
-        "" | "always" | "build" => {}
+        "always" => return Pull::Always,
+        "build" => return Pull::Build,
+        "" => {}
         // A period, such as `daily`.
         _ => scope.ignore(format!("services.{service}.pull_policy")),
     }
-    Pull::Always
+    Pull::Unset
 }
 
 fn env_files(files: EnvFiles, scope: &Scope<'_>) -> Vec<EnvFile> {

@@ -27,6 +27,18 @@ pub enum Recreate {
     Never,
 }
 
+/// Which of the selected services' images a command builds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Builds {
+    /// All but those that `compose build` has made with arguments.
+    #[default]
+    Usual,
+    /// `--build`.
+    All,
+    /// Only those that the manager lacks.
+    Missing,
+}
+
 /// The flags of a command that affect its release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Intent {
@@ -38,8 +50,9 @@ pub struct Intent {
     /// For `compose run`: the selected service that only lends its settings to a one-off task. See [`crate::one_off`].
     pub one_off: Option<String>,
     pub recreate: Recreate,
-    /// `--build`: also build the images that `shoal compose` would otherwise keep.
-    pub rebuilds: bool,
+    pub builds: Builds,
+    /// The deployed services keep their images, unless the files name others.
+    pub keeps_images: bool,
     /// These get new containers with new anonymous volumes. The old volumes stay on their nodes.
     pub renewed: Names,
     /// `--scale`: the number of replicas, by a service's full name.

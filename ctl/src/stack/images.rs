@@ -94,9 +94,9 @@ fn volume_paths(image: &ImageInspect) -> Vec<String> {
 }
 
 impl ImageFlags {
-    /// Returns whether the command asks for the registries' images, whatever the manager has.
-    pub(super) fn must_pull(&self) -> bool {
-        self.pull == Some(Pull::Always)
+    /// Returns whether the user asks for a registry's image of this service, whatever the manager has.
+    pub(super) fn must_pull(&self, service: &StackService) -> bool {
+        self.pull.unwrap_or(service.pull) == Pull::Always
     }
 
     /// Looks each image up once, unless it is among the `pins` of those that were built. The `kept` services keep their
@@ -217,7 +217,7 @@ impl ImageFlags {
     ) -> Result<(), Error> {
         for StackService { spec, pre_start, pull, .. } in &stack.services {
             let flag = if *pull == Pull::Built { Some(Pull::Built) } else { self.pull };
-            if flag.unwrap_or(*pull) == Pull::Always {
+            if matches!(flag.unwrap_or(*pull), Pull::Unset | Pull::Always | Pull::Build) {
                 continue;
             }
             let deployed = known.service(&spec.name).map(|service| &service.spec);

@@ -101,6 +101,7 @@ impl FileFlags {
         } else {
             Vec::new()
         };
+        let built_images = compose::built_images(&document, name);
         let inactive = compose::select_profiles(&mut document, &profiles);
         if !inactive.is_empty() {
             note(&format!("Skipping services that need a --profile: {}", inactive.join(", ")));
@@ -120,7 +121,7 @@ impl FileFlags {
             reader.expansion.count(bytes).map_err(|source| self.error(source.into()))?;
         }
         let inactive_services = inactive.iter().map(|key| compose::service_name(name, key)).collect();
-        Ok((document, Stack { inactive_services, binds, variables, ..stack }))
+        Ok((document, Stack { inactive_services, built_images, binds, variables, ..stack }))
     }
 
     fn add_mounts(&self, document: &mut Value) -> Result<(), Error> {

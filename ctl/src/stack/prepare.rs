@@ -11,10 +11,11 @@ use shoal_plan::{
 
 use super::disk::LocalDisk;
 use super::images::{ImageFlags, ImageVolumes, Pins};
+use super::kept_images::KeptImages;
 use super::members::StackObjects;
 use super::release::revisions_path;
 use super::transfer::Sender;
-use super::{builds, facts, kept_images, networks, request, secrets, select};
+use super::{builds, facts, networks, request, secrets, select};
 use crate::transport::Client;
 
 /// A release that is ready to be sent, apart from its options.
@@ -143,15 +144,14 @@ impl Preparation<'_> {
         let Prepared { request, known, .. } = prepared;
         let is_compose = intent.meaning == Meaning::Compose;
         let mut part = part.clone();
-        let kept = kept_images::keep_dependencies(&mut part, intent, known);
-        let mut pins = Pins::new();
-        if is_compose && !intent.rebuilds {
-            pins = kept_images::keep_built_with_arguments(client, &mut part).await?;
-        }
+        let keeper = KeptImages { client, intent, flags: self.images, known };
+        let kept = keeper.keep_deployed(&mut part);
+        let mut pins = if is_compose { keeper.keep_built(&mut part).await? } else { Pins::new() };
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
+        keeper.warn_of_other_versions(&part, &kept).await?;
         part.services.retain(|service| !kept.contains(&service.spec.name));
-        if is_compose && !self.images.must_pull() {
-            kept_images::pin_unpushed(client, stack, &part, &mut pins).await?;
+        if is_compose {
+            keeper.pin_last_builds(stack, &part, &mut pins).await?;
         }
         self.images.pin_present(client, &part, known, &mut pins).await?;
         self.images.pin(client, request, known, pins, &kept, with_volumes).await

@@ -3,7 +3,7 @@
 use clap::Args;
 use shoal_compose::Stack;
 use shoal_console::error::Error;
-use shoal_plan::{Names, Recreate};
+use shoal_plan::{Builds, Names, Recreate};
 
 use super::deploy::DeployFlags;
 use super::project::ProjectFlags;
@@ -35,7 +35,7 @@ pub(super) struct SelectionFlags {
     /// Build nothing: use each service's image key, or the image of its last build
     #[arg(long)]
     no_build: bool,
-    /// Build the images; this is the default, except for those that `shoal compose build --build-arg` has made
+    /// Build the images; `up` does that anyway, except for those that `shoal compose build --build-arg` has made
     #[arg(long)]
     build: bool,
     /// Print no progress of pulls; this is the default
@@ -83,7 +83,9 @@ impl SelectionFlags {
             deploy.intent.recreate = Recreate::Forced(named.clone());
         }
         deploy.intent.selected = Some(selected.clone());
-        deploy.intent.rebuilds = self.build;
+        if self.build {
+            deploy.intent.builds = Builds::All;
+        }
         deploy.intent.uses_checkout = self.use_checkout;
         Ok(Selection { stack, named, selected })
     }

@@ -104,7 +104,7 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
     for service in &mut part.services {
         let Some(build) = &mut service.build else { continue };
         if !args.build_arg.is_empty() {
-            build.labels.push(kept_images::arguments_label(&stack.name));
+            build.labels.push(kept_images::arguments_label(&service.spec));
         }
         build.args.extend_from_slice(&args.build_arg);
         build.ssh.extend_from_slice(&args.ssh);

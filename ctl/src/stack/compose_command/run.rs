@@ -10,7 +10,7 @@ use shoal_api::types::{NetworkResource, OneOffSpec};
 use shoal_compose::{Dialect, service_name};
 use shoal_console::error::Error;
 use shoal_plan::one_off::{self, Parent};
-use shoal_plan::{Intent, Meaning, SwarmFacts};
+use shoal_plan::{Builds, Intent, Meaning, SwarmFacts};
 
 use super::access::ProcessFlags;
 use super::readiness;
@@ -88,7 +88,8 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         meaning: Meaning::Compose,
         selected: Some(selected.clone()),
         one_off: Some(template.clone()),
-        rebuilds: args.build,
+        builds: if args.build { Builds::All } else { Builds::Usual },
+        keeps_images: true,
         uses_checkout: args.use_checkout,
         ..Intent::default()
     };

@@ -9,7 +9,7 @@ use clap::Args;
 use shoal_compose::service_name;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::is_terminal;
-use shoal_plan::{Meaning, Names, Recreate};
+use shoal_plan::{Builds, Meaning, Names, Recreate};
 
 use super::attach::{AttachFlags, Session};
 use super::options::Options;
@@ -270,6 +270,7 @@ pub(super) async fn create(
     }
     let mut deploy = DeployFlags { images: args.images, prune: args.remove_orphans, ..DeployFlags::default() };
     deploy.intent.leaves_stopped = true;
+    deploy.intent.builds = Builds::Missing;
     let selection = prepare(&args.selection, &args.containers, false, options, project, &mut deploy)?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
@@ -284,6 +285,8 @@ pub(super) async fn scale(
     let named = SelectionFlags::of_services(args.replicas.iter().map(|replicas| replicas.key.clone()).collect());
     let containers = ContainerFlags { scale: args.replicas, ..ContainerFlags::default() };
     let mut deploy = DeployFlags::default();
+    deploy.intent.builds = Builds::Missing;
+    deploy.intent.keeps_images = true;
     let selection = prepare(&named, &containers, args.no_deps, options, project, &mut deploy)?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
