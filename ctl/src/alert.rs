@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use shoal_api::types::{Channel, ChannelRequest, Silence};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::input::{read_hidden, read_text};
@@ -16,7 +17,6 @@ use shoal_syntax::problem::{ChannelKind, Severity};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pem::pem_file;
 use crate::output::{ListFormat, Listing, Row};
-use crate::transport::Client;
 
 const CHANNELS: &str = "/shoal/alerts/channels";
 const SILENCES: &str = "/shoal/alerts/silences";

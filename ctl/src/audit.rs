@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{AuditEntry, AuditLog};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::escape;
 use shoal_console::streams::note;
@@ -9,7 +10,6 @@ use time::OffsetDateTime;
 
 use crate::flags::timestamp::unix_timestamp;
 use crate::output::{ListFormat, Listing, Row};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {

@@ -5,6 +5,7 @@ mod watch;
 
 use clap::{Args, Subcommand};
 use shoal_api::types::Protection;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, print_line};
 use time::OffsetDateTime;
@@ -15,7 +16,6 @@ use crate::flags::WaitFlags;
 use crate::flags::timestamp::unix_timestamp;
 use crate::output::ListFormat;
 use crate::swarm::{self, RestoreFlags};
-use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BackupCommand {

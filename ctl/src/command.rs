@@ -9,6 +9,7 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use shoal_client::{Client, Endpoint};
 use shoal_console::error::{EXIT_SUCCESS, EXIT_USAGE, Error};
 use shoal_console::escape;
 use shoal_console::streams::print;
@@ -21,6 +22,7 @@ use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
 use crate::explain::{ExplainArgs, explain};
 use crate::failure::exit_code_of_run;
+use crate::flags::ConnectionFlags;
 use crate::hosts;
 use crate::image::{BuilderCommand, ImageCommand, ImageListArgs, ImageRemoveArgs, ImageShortcut, LoadArgs, PullArgs};
 use crate::login::{LoginArgs, LogoutArgs, login, logout};
@@ -38,8 +40,6 @@ use crate::stack::{ComposeArgs, DownArgs, StackCommand, UpArgs, down, up};
 use crate::status::{StatusArgs, status};
 use crate::swarm::SwarmCommand;
 use crate::system::{EventsArgs, FormatArgs, InspectArgs, SystemCommand, client_text, dial_stdio};
-use crate::transport::select::ConnectionFlags;
-use crate::transport::{Client, Endpoint};
 use crate::ui::{UiArgs, ui};
 use crate::usage::{docker_error, unknown_command};
 use crate::user::{UserCommand, whoami};
@@ -197,6 +197,7 @@ impl Arguments {
         {
             return outcome;
         }
+        let selection = self.connection.into_selection();
         match self.command {
             // These commands need no daemon, so do not resolve an endpoint for them.
             Command::Simulate(args) => simulate(*args),
@@ -206,11 +207,11 @@ impl Arguments {
             Command::Man(args) => man(args),
             Command::Help { command } => help(&command),
             Command::Probe => hosts::serve_probes().await,
-            Command::Swarm(SwarmCommand::Create(args)) => hosts::create(args, &self.connection).await,
-            Command::Migrate(command) => command.run(&self.connection.config_dir()).await,
-            Command::Logout(args) => logout(&args, &self.connection.config_dir()),
-            Command::Login(args) if args.oidc => crate::login::with_oidc(args, &self.connection).await,
-            command => command.run(self.connection.endpoint()?).await,
+            Command::Swarm(SwarmCommand::Create(args)) => hosts::create(args, &selection).await,
+            Command::Migrate(command) => command.run(&selection.config_dir()).await,
+            Command::Logout(args) => logout(&args, &selection.config_dir()),
+            Command::Login(args) if args.oidc => crate::login::with_oidc(args, &selection).await,
+            command => command.run(selection.endpoint()?).await,
         }
     }
 

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
+use shoal_client::{Client, Endpoint};
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, reason};
 use shoal_console::streams::{note, print, print_formatted};
 
@@ -13,7 +14,6 @@ use crate::limits::DOCTOR_PING_TIMEOUT;
 use crate::output::{Inspection, decode_for_display};
 use crate::shoald;
 use crate::system::FormatArgs;
-use crate::transport::{Client, Endpoint};
 
 /// Prints the checks. The exit code is 1 if any of them is an error.
 pub(crate) async fn doctor(args: FormatArgs, endpoint: Endpoint) -> Result<u8, Error> {

@@ -6,11 +6,11 @@ mod url;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{ServiceExplanation, TaskExplanation};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::streams::{print, print_formatted};
 
 use crate::output::{Inspection, decode_for_display};
-use crate::transport::Client;
 use text::service_text;
 use url::UrlExplanation;
 

@@ -2,6 +2,7 @@
 //! Invalid combinations of flags are reported by the command as a `FlagError`.
 
 pub(crate) mod attachment;
+mod connection_flags;
 pub(crate) mod external_ca;
 pub(crate) mod listing_flags;
 pub(crate) mod log_flags;
@@ -15,6 +16,7 @@ pub(crate) mod subnets;
 pub(crate) mod timestamp;
 mod wait_flags;
 
+pub(crate) use connection_flags::ConnectionFlags;
 pub(crate) use listing_flags::ListFlags;
 pub(crate) use log_flags::LogFlags;
 pub(crate) use shoal_values::{

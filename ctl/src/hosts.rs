@@ -25,13 +25,13 @@ use std::time::Instant;
 
 use clap::Args;
 use shoal_api::types::{Node, NodeSpec, Task};
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_console::limits::POLL_INTERVAL;
 use shoal_console::streams::{agrees, note};
 use shoal_syntax::reason::ErrorCode;
 
 use crate::limits::MEMBERSHIP_TIMEOUT;
-use crate::transport::{Client, Filters};
 
 pub(crate) use addresses::Subnet;
 pub(crate) use join::{AddArgs, CreateArgs, Run, SetupFlags, add, create};

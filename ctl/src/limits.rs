@@ -2,11 +2,6 @@
 
 use std::time::Duration;
 
-/// The newest API version that this client supports. It negotiates down for older servers.
-pub(crate) const API_VERSION_MAX: (u16, u16) = (1, 50);
-/// The oldest API version that this client supports. Older ones have no job modes and no `status` in service lists.
-pub(crate) const API_VERSION_MIN: (u16, u16) = (1, 41);
-
 /// The number of a stack's services that are watched concurrently. Each watch makes three requests per poll.
 pub(crate) const CONCURRENT_WATCHES_MAX: usize = 8;
 /// How long a converged service must stay converged if it has no monitor period of its own. Matches Docker.
@@ -18,14 +13,9 @@ pub(crate) const PROGRESS_LINES_MAX: usize = 20;
 pub(crate) const PROGRESS_ERROR_WIDTH: usize = 75;
 pub(crate) const LIST_ERROR_WIDTH: usize = 30;
 
-/// The maximum size of a JSON response. A list of 100,000 tasks is about 200 MB; more indicates a faulty server.
-pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the daemon
 /// reports its own limit for a file that is slightly too large.
 pub(crate) const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
-/// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that
-/// sends no newlines.
-pub(crate) const STREAM_LINE_BYTES_MAX: usize = 1 << 20;
 /// The number of consecutive task failures in one slot after which a watch reports the service as failed. One failure
 /// may be transient; with the default restart delay, three take at most 15 s.
 pub(crate) const FAILURES_MAX: usize = 3;
@@ -54,21 +44,6 @@ pub(crate) const PORTS_LISTED_MAX: usize = 16;
 /// How long `shoal doctor` waits for a ping. A socket that systemd or the keeper holds accepts connections while the
 /// daemon is stopped.
 pub(crate) const DOCTOR_PING_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Size of `config.json`, a context, a PEM file or a credential helper's output. A bundle of all public CAs is about 200 kB.
-pub(crate) const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
-/// Time for a TLS handshake, and `ConnectTimeout` for ssh; `docker` passes ssh the same value.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a user's context waits for a manager before it also tries the next. It allows for a lost SYN.
-pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_secs(2);
-/// How long a context waits for one of several managers, and a command for one of several hosts.
-pub(crate) const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Error output of ssh that is kept for the error message. Its changed-host-key warning is about 1 kB.
-pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
-/// Time to wait for the end of that output after ssh has exited; a `ProxyCommand` can keep the pipe open.
-pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
-/// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
-pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);
 
 /// The hosts that one command sets up. It keeps about five `ssh` processes for each, and tests every pair.
 pub(crate) const HOSTS_AT_ONCE_MAX: usize = 50;

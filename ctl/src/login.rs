@@ -5,17 +5,16 @@ use std::path::Path;
 
 use clap::Args;
 use shoal_api::types::{AuthConfig, AuthStatus, LoginRequest, UserCredentials};
+use shoal_client::limits::CLIENT_FILE_BYTES_MAX;
+use shoal_client::registry_auth::{for_registry, key_for_server};
+use shoal_client::select::Selection;
+use shoal_client::{Client, ConfigDir, credential_store};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::input::{read_hidden, read_text};
 use shoal_console::limits::KEY_BYTES_MAX;
 use shoal_console::streams::{note, print_error_bytes, print_line};
 use shoal_console::terminal::stdin_is_terminal;
 use shoal_fs::{Durability, write_atomic};
-
-use crate::limits::CLIENT_FILE_BYTES_MAX;
-use crate::transport::registry_auth::{for_registry, key_for_server};
-use crate::transport::select::ConnectionFlags;
-use crate::transport::{Client, ConfigDir, credential_store};
 
 #[derive(Args, Debug)]
 pub(crate) struct LoginArgs {
@@ -73,8 +72,8 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
 }
 
 /// Stores the certificate where both clients look for that of the selected daemon.
-pub(crate) async fn with_oidc(args: LoginArgs, connection: &ConnectionFlags) -> Result<u8, Error> {
-    let (endpoint, [certificate, key]) = connection.anonymous_endpoint()?;
+pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<u8, Error> {
+    let (endpoint, [certificate, key]) = selection.anonymous_endpoint()?;
     let token = match std::env::var("SHOAL_OIDC_TOKEN") {
         Ok(token) if !args.password_stdin => token,
         _ if stdin_is_terminal() => String::new(),

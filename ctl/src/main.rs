@@ -34,7 +34,6 @@ mod stack;
 mod status;
 mod swarm;
 mod system;
-mod transport;
 mod ui;
 mod usage;
 mod user;

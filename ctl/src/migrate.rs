@@ -26,11 +26,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use shoal_client::ConfigDir;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 
 use crate::flags::duration::PositiveNanoseconds;
 use crate::hosts::{Destination, LocateFlags, SetupFlags, Ssh};
-use crate::transport::ConfigDir;
 use fleet::Fleet;
 
 #[derive(Debug, Subcommand)]

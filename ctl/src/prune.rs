@@ -3,13 +3,13 @@
 use clap::Args;
 use serde::Deserialize;
 use shoal_api::types::ImageDeleteItem;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::streams::{confirmed, print_line};
 
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::quantity::Bytes;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct PruneFlags {

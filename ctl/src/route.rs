@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use shoal_api::types::{Route, RouteCa, RouteList, RouteRetry};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::escape;
 use shoal_console::human::timestamp_unix;
 use shoal_console::streams::{note, print, print_formatted, print_line};
 
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum RouteCommand {

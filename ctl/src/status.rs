@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Problem, ProblemList, SwarmSummary, Timestamp};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_CRITICAL, EXIT_SUCCESS, EXIT_WARNING, Error};
 use shoal_console::human;
 use shoal_console::streams::{print, print_formatted};
@@ -14,7 +15,6 @@ use crate::flags::timestamp::unix_timestamp;
 use crate::limits::{STATUS_NAMES_MAX, STATUS_PROBLEMS_IN_FULL};
 use crate::output::{Inspection, decode_for_display};
 use crate::system::FormatArgs;
-use crate::transport::Client;
 
 const ACTION: &str = "read the swarm's status";
 

@@ -30,13 +30,13 @@ use std::sync::Arc;
 use clap::Args;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_console::streams::{note, print_line};
 use shoal_syntax::reason::ErrorCode;
 use tokio::net::TcpListener;
 
 use crate::limits::UI_BACKGROUND_WAIT;
-use crate::transport::{Client, Filters};
 use access::Credentials;
 use api::App;
 use hub::Hub;

@@ -7,6 +7,8 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use shoal_api::types::User;
+use shoal_client::Client;
+use shoal_client::limits::CLIENT_FILE_BYTES_MAX;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::escape;
 use shoal_console::input::read_text;
@@ -14,9 +16,7 @@ use shoal_console::streams::{note, print_line};
 use shoal_syntax::access::{OidcTrust, Rights, UserRole, WHOLE_SWARM};
 
 use self::context::ContextFlags;
-use crate::limits::CLIENT_FILE_BYTES_MAX;
 use crate::output::{ListFormat, Listing, Row};
-use crate::transport::Client;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum UserCommand {

@@ -4,6 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, IsTerminal, Read};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use shoal_syntax::human::byte_size;
@@ -87,6 +88,12 @@ fn encoding_error(path: &Path, source: EncodingError) -> Error {
 }
 
 const STDIN: &str = "-";
+
+/// Returns standard input as an async byte stream.
+pub fn stdin() -> Result<tokio::fs::File, Error> {
+    let descriptor = io::stdin().as_fd().try_clone_to_owned().map_err(|source| Error::Input { source })?;
+    Ok(tokio::fs::File::from_std(File::from(descriptor)))
+}
 
 #[cfg(test)]
 mod tests {

@@ -15,6 +15,7 @@ use futures_util::{Stream, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
+use shoal_client::Call;
 use shoal_console::error::Error;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
@@ -22,7 +23,6 @@ use tar::{Builder, Header};
 use tokio::sync::mpsc;
 
 use crate::limits::{UPLOAD_CHUNK_BYTES, UPLOAD_CHUNKS_MAX};
-use crate::transport::call::Call;
 
 /// Sends a request whose body `write` produces on another thread.
 pub(crate) async fn upload(

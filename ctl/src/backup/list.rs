@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Protection, RecoveryPoint, StoredBackup, Timestamp};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::human::age_unix;
@@ -12,7 +13,6 @@ use time::format_description::well_known::Rfc3339;
 
 use super::{SWARM_PATH, fetch_status, service_path};
 use crate::output::{ListFormat, Listing, Row};
-use crate::transport::Client;
 
 /// Formats a time as `--at` accepts it, rounded down to a second.
 pub(super) fn utc(time: Timestamp) -> String {

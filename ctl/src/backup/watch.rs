@@ -1,6 +1,7 @@
 //! Follows a backup, a verification, a restore or a failover until it has ended. Ctrl-C stops only the watch.
 
 use shoal_api::types::{EndedActivity, Protection, RunningActivity};
+use shoal_client::{Call, Client};
 use shoal_console::error::{Error, Operation};
 use shoal_console::escape;
 use shoal_console::follow::Follow;
@@ -10,7 +11,6 @@ use shoal_console::streams::{note, print_line};
 
 use super::fetch_status;
 use crate::flags::WaitFlags;
-use crate::transport::{Call, Client};
 
 /// Makes the call that begins `activity` for the subject at `path`, and prints its result for each slot.
 pub(super) async fn follow(

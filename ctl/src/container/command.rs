@@ -1,6 +1,7 @@
 //! The subcommands of `shoal container`.
 
 use clap::{Args, Subcommand};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::streams::print_formatted;
 
@@ -15,7 +16,6 @@ use super::stats::{StatsArgs, stats};
 use crate::moves::{ContainerMoveArgs, move_container};
 use crate::output::Inspection;
 use crate::prune::{self, PruneFlags};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContainerCommand {

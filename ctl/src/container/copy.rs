@@ -11,6 +11,9 @@ use futures_util::TryStreamExt;
 use http_body_util::BodyExt;
 use hyper::{Method, Response};
 use shoal_api::types::PathStat;
+use shoal_client::header_text;
+use shoal_client::stream::next_chunk;
+use shoal_client::{Call, Client};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_bytes;
 use shoal_spawn::spawn_blocking;
@@ -18,9 +21,6 @@ use shoal_syntax::dockerignore::Matcher;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::archive::{Packer, extract, upload};
-use crate::transport::Client;
-use crate::transport::call::{Call, header_text};
-use crate::transport::stream::next_chunk;
 
 #[derive(Args, Debug)]
 pub(crate) struct CopyArgs {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Args, ValueEnum};
 use shoal_api::types::{ContainerCreateRequest, ContainerCreateResponse};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
@@ -14,7 +15,6 @@ use shoal_syntax::reason::ErrorCode;
 use super::options::ContainerOptions;
 use crate::image::pull_image;
 use crate::service::with_tag;
-use crate::transport::Client;
 
 // `-h` is the host name, as in Docker.
 #[derive(Args, Debug)]

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::{ExecCreateRequest, ExecInspect, ExecStartRequest, IdResponse};
+use shoal_client::Client;
 use shoal_console::error::{EXEC, EXIT_SUCCESS, Error};
 use shoal_console::terminal::{size, stdin_is_terminal};
 
 use super::streams::Streams;
 use crate::failure::FlagError;
 use crate::flags::pair::{environment, variable};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExecArgs {

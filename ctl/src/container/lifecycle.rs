@@ -4,11 +4,11 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::ContainerWaitResponse;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 
 use crate::limits::CONCURRENT_CONTAINERS_MAX;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct Containers {

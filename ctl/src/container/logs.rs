@@ -2,13 +2,13 @@
 
 use clap::Args;
 use shoal_api::types::ContainerInspect;
+use shoal_client::Client;
+use shoal_client::stream::{Frames, next_chunk};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_bytes;
 use time::OffsetDateTime;
 
 use crate::flags::LogFlags;
-use crate::transport::Client;
-use crate::transport::stream::{Frames, next_chunk};
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {

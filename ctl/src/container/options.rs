@@ -8,6 +8,7 @@ use shoal_api::types::{
     ContainerConfig, ContainerCreateRequest, DeviceMapping, DeviceRequest, Empty, HostConfig, LogConfig, MountType,
     RestartPolicyConfig, Ulimit,
 };
+use shoal_client::Endpoint;
 use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_console::terminal::size;
@@ -22,7 +23,6 @@ use crate::flags::quantity::{Bytes, NanoCpus, SwapBytes};
 use crate::flags::ulimit::UlimitFlag;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::service::HealthFlags;
-use crate::transport::Endpoint;
 
 #[derive(Args, Debug)]
 pub(super) struct ContainerOptions {

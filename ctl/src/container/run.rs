@@ -4,6 +4,8 @@
 
 use clap::Args;
 use shoal_api::types::{ContainerConfig, ContainerInspect, ContainerWaitResponse};
+use shoal_client::stream::JsonStream;
+use shoal_client::{Client, Endpoint};
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, START};
 use shoal_console::streams::{note, print_line};
 use shoal_console::terminal::stdin_is_terminal;
@@ -16,8 +18,6 @@ use super::lifecycle::{Containers, unless_unchanged};
 use super::streams::Streams;
 use crate::failure::FlagError;
 use crate::limits::INTERRUPTS_MAX;
-use crate::transport::stream::JsonStream;
-use crate::transport::{Client, Endpoint};
 
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {

@@ -3,6 +3,7 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::{ContainerStats, ContainerSummary, CpuStats};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::streams::{CLEAR_SCREEN, is_terminal, print_formatted};
@@ -10,7 +11,6 @@ use shoal_console::streams::{CLEAR_SCREEN, is_terminal, print_formatted};
 use crate::limits::{CONCURRENT_CONTAINERS_MAX, STATS_INTERVAL};
 use crate::output::usage_figures::{in_and_out, percent, used_of};
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct StatsArgs {

@@ -5,16 +5,14 @@
 
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use shoal_client::stream::Frames;
+use shoal_client::{Client, read_hijacked};
 use shoal_console::error::Error;
+use shoal_console::input::stdin;
 use shoal_console::streams::print_bytes;
 use shoal_console::terminal::{TerminalMode, size};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::transport::Client;
-use crate::transport::endpoint::read_hijacked;
-use crate::transport::stdin::stdin;
-use crate::transport::stream::Frames;
 
 /// How the standard streams are connected to one process.
 #[derive(Debug)]
@@ -57,7 +55,7 @@ impl Streams {
                 count if self.tty => print_bytes(&buffer[..count])?,
                 count => frames.push(&buffer[..count]),
             }
-            while let Some((channel, bytes)) = frames.next().map_err(|source| Error::Frames { action, source })? {
+            while let Some((channel, bytes)) = frames.next_frame().map_err(|source| Error::Frames { action, source })? {
                 channel.print(&bytes, action)?;
             }
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, daemon_text};
 use shoal_console::streams::{print, print_formatted};
 use shoal_console::table::aligned;
@@ -18,7 +19,6 @@ use crate::failure::{CommandError, FlagError};
 use crate::limits::SPEC_BYTES_MAX;
 use crate::output::{Inspection, decode_for_display};
 use crate::service::CreateArgs;
-use crate::transport::Client;
 
 const IGNORED: &str = "Ignored; accepted so that the flags of `service create` can be reused";
 

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{DomainSurvival, Survival};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::order::natural;
 use shoal_console::streams::{print, print_formatted};
@@ -13,7 +14,6 @@ use shoal_console::table::aligned;
 use shoal_syntax::human::counted;
 
 use crate::output::{Inspection, decode_for_display};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct SurviveArgs {

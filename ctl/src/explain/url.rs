@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use shoal_api::types::RouteList;
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::human::timestamp_unix;
@@ -14,7 +15,6 @@ use tokio::time::timeout;
 
 use crate::limits::DNS_TIMEOUT;
 use crate::route::problems;
-use crate::transport::Client;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

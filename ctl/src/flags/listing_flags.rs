@@ -1,10 +1,10 @@
 //! The flags shared by all list commands.
 
 use clap::Args;
+use shoal_client::Filters;
 
 use super::pair::{Filter, to_filters};
 use crate::output::Style;
-use crate::transport::Filters;
 
 /// `--filter`, `--format` and `--quiet`.
 #[derive(Args, Debug, Default)]

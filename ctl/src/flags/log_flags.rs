@@ -3,11 +3,11 @@
 use clap::Args;
 use hyper::Response;
 use shoal_api::GREP_HEADER;
+use shoal_client::Call;
 use time::OffsetDateTime;
 
 use super::timestamp::unix_timestamp;
 use crate::failure::FlagError;
-use crate::transport::call::Call;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LogFlags {

@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::str::FromStr;
 
+use shoal_client::Filters;
 use shoal_console::error::Error;
 use shoal_console::input;
 
 use crate::failure::{CommandError, PairError};
 use crate::limits::SPEC_BYTES_MAX;
-use crate::transport::Filters;
 
 pub(crate) use shoal_compose::variable_name;
 

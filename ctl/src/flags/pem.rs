@@ -2,10 +2,9 @@
 
 use std::fs::File;
 
+use shoal_client::limits::CLIENT_FILE_BYTES_MAX;
 use shoal_console::error::reason;
 use shoal_console::input::read_bounded;
-
-use crate::limits::CLIENT_FILE_BYTES_MAX;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PemError {

@@ -1,10 +1,10 @@
 //! Checks and saves the context through which a new swarm is used.
 
+use shoal_client::host::{DEFAULT_SOCKET, Host, SshHost};
+use shoal_client::{Client, ConfigDir, SwarmContext};
 use shoal_console::error::Error;
 
 use super::ssh::Destination;
-use crate::transport::host::{DEFAULT_SOCKET, Host, SshHost};
-use crate::transport::{Client, ConfigDir, SwarmContext};
 
 /// Accepts the names that `docker context create` does.
 pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {

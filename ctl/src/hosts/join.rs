@@ -9,6 +9,9 @@ use futures_util::future::join_all;
 use shoal_api::types::{
     InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SystemInfo,
 };
+use shoal_client::select::Selection;
+use shoal_client::ssh::quote;
+use shoal_client::{Client, SwarmContext};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print, print_line};
 use shoal_syntax::human::counted;
@@ -25,9 +28,6 @@ use super::{ConfirmFlags, context, list_nodes, set_node, wait_until};
 use crate::flags::enum_value::parse_enum;
 use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::swarm::limited_logs;
-use crate::transport::select::ConnectionFlags;
-use crate::transport::ssh::quote;
-use crate::transport::{Client, SwarmContext};
 
 #[derive(Args, Debug)]
 pub(crate) struct SetupFlags {
@@ -75,13 +75,13 @@ pub(crate) struct AddArgs {
     locate: LocateFlags,
 }
 
-pub(crate) async fn create(args: CreateArgs, connection: &ConnectionFlags) -> Result<u8, Error> {
+pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8, Error> {
     let CreateArgs { context: name, floating_address: floating, managers, join: flags } = args;
     if let Some(count) = managers.filter(|count| !(1..=flags.destinations.len()).contains(count)) {
         let hint = format!("choose from 1 to {}, the number of hosts", flags.destinations.len());
         return Err(Error::usage(format!("invalid value {count} for --managers"), hint));
     }
-    let config = connection.config_dir();
+    let config = selection.config_dir();
     let ssh = Ssh::new(&config)?;
     let request = Request { managers, open_firewall: flags.setup.open_firewall, floating, ..Request::default() };
     let mut run = Run::survey(&ssh, &flags, request).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn create(args: CreateArgs, connection: &ConnectionFlags) -> Re
     // An address never moves back, so its first holder is chosen only when all nodes are there.
     let add_addresses = async || add_floating_addresses(&manager, &run.request.floating).await.map(|()| true);
     wait_until("the swarm has its floating addresses", add_addresses).await?;
-    let endpoint = connection.endpoint()?;
+    let endpoint = selection.endpoint()?;
     if endpoint.swarm_context().is_some_and(|selected| selected.name == name) {
         // This is a new login, as the user's next command will be.
         Client::connect(endpoint).await?;
@@ -382,7 +382,7 @@ impl<'a> Run<'a> {
     }
 
     /// Adds the hosts that are managers to a context's list, unless it has them.
-    fn add_managers(&self, managers: &mut Vec<crate::transport::host::Host>) {
+    fn add_managers(&self, managers: &mut Vec<shoal_client::host::Host>) {
         for (host, step) in self.hosts.iter().zip(&self.plan.steps) {
             let address = context::address(&host.connection.destination);
             if step.role == NodeRole::Manager && !managers.contains(&address) {

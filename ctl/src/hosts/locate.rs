@@ -2,11 +2,11 @@
 
 use clap::Args;
 use shoal_api::types::{LocalNodeState, Node, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_syntax::label::SSH;
 
 use super::ssh::{Connection, Destination, Ssh};
-use crate::transport::Client;
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct LocateFlags {

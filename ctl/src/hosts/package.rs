@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use sha2::{Digest, Sha256};
+use shoal_client::limits::CLIENT_FILE_BYTES_MAX;
+use shoal_client::ssh::quote;
 use shoal_console::error::Error;
 use shoal_console::input;
 
 use super::ssh::{Connection, Session};
-use crate::limits::{CLIENT_FILE_BYTES_MAX, UPLOAD_CHUNK_BYTES};
-use crate::transport::ssh::quote;
+use crate::limits::UPLOAD_CHUNK_BYTES;
 
 /// Prints the architecture, and the formats that the host can install, the best first. An installation keeps its format.
 const PLATFORM: &str = r#"

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::input::stdin;
 use shoal_console::streams::print_line;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -21,7 +22,6 @@ use super::firewall::Port;
 use super::package::Upload;
 use super::ssh::{Connection, Session, allow_many_files};
 use crate::limits::{HOST_OUTPUT_BYTES_MAX, PROBE_RESEND_INTERVAL, PROBE_TIMEOUT};
-use crate::transport::stdin::stdin;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Target {

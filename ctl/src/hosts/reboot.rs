@@ -10,6 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
+use shoal_client::Client;
+use shoal_client::ssh::quote;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
@@ -22,8 +24,6 @@ use super::spare::{Restart, Snapshot, absence, is_in_maintenance};
 use super::ssh::Connection;
 use super::{list_nodes, set_node};
 use crate::limits::{HOST_OUTPUT_BYTES_MAX, REBALANCE_QUIET};
-use crate::transport::Client;
-use crate::transport::ssh::quote;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 

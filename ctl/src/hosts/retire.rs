@@ -9,6 +9,7 @@ use shoal_api::types::{
     ContainerSummary, DiskUsage, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task,
     Volume, VolumeRecord,
 };
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
@@ -18,7 +19,6 @@ use super::ssh::{Connection, Ssh};
 use super::{context, list_nodes, list_tasks, set_node, wait_until};
 use crate::flags::WaitFlags;
 use crate::node::{describe_record, fetch_records, resolve, wait_for_drain};
-use crate::transport::Client;
 
 const ACTION: &str = "retire the node";
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";

@@ -10,6 +10,8 @@ use futures_util::future::join_all;
 use shoal_api::types::{
     LocalNodeState, Node, NodeAvailability, NodeState, Service, Survival, SystemInfo, UnlockRequest,
 };
+use shoal_client::Client;
+use shoal_client::limits::CONNECT_TIMEOUT;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
@@ -22,10 +24,9 @@ use super::spare::{self, Restart, Snapshot, Verdict};
 use super::ssh::{Connection, Ssh};
 use super::{ConfirmFlags, list_nodes, list_tasks};
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
-use crate::limits::{CONNECT_TIMEOUT, HOST_POLL_INTERVAL, STABLE_FOR};
+use crate::limits::{HOST_POLL_INTERVAL, STABLE_FOR};
 use crate::node::resolve;
 use crate::swarm::fetch_unlock_key;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct RollingFlags {

@@ -16,6 +16,10 @@ use std::time::Instant;
 use std::{fmt, io};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
+use shoal_client::host::{Host, SshHost};
+use shoal_client::limits::MANAGER_TIMEOUT;
+use shoal_client::ssh::{self, DOCKER, RootShell, SHOAL, SshStream, Sudo};
+use shoal_client::{Client, ConfigDir, Endpoint};
 use shoal_console::error::{Error, HostError, reason};
 use shoal_console::input::read_hidden;
 use shoal_console::streams::note;
@@ -23,10 +27,7 @@ use shoal_console::terminal::stdin_is_terminal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::limits::{CONCURRENT_LOGINS_MAX, HOST_FILES_MAX, HOST_OUTPUT_BYTES_MAX, MANAGER_TIMEOUT};
-use crate::transport::host::{Host, SshHost};
-use crate::transport::ssh::{self, DOCKER, RootShell, SHOAL, SshStream, Sudo};
-use crate::transport::{Client, ConfigDir, Endpoint};
+use crate::limits::{CONCURRENT_LOGINS_MAX, HOST_FILES_MAX, HOST_OUTPUT_BYTES_MAX};
 
 /// Reports how the user becomes root, and then keeps the master open. `-k` ignores a password that sudo has cached.
 const GREETING: &str = r#"if [ "$(id -u)" = 0 ]; then way=root; elif ! command -v sudo >/dev/null; then way=none; elif sudo -k -n sh -c : 2>/dev/null; then way=sudo; else way=password; fi; echo "shoal-login $way $(id -un) $SSH_CONNECTION"; exec cat"#;

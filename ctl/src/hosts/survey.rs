@@ -4,6 +4,9 @@ use std::net::IpAddr;
 use std::time::UNIX_EPOCH;
 
 use shoal_api::types::{DoctorCheck, DoctorReport, LocalNodeState, SwarmInfo, SystemInfo};
+use shoal_client::Client;
+use shoal_client::limits::CONNECT_TIMEOUT;
+use shoal_client::ssh::quote;
 use shoal_console::error::Error;
 
 use super::addresses::{Subnet, is_public};
@@ -11,9 +14,6 @@ use super::firewall::{self, Firewall, Port};
 use super::package::{Packages, Upload};
 use super::probe::{Prober, Target};
 use super::ssh::{Connection, Destination, Ssh};
-use crate::limits::CONNECT_TIMEOUT;
-use crate::transport::Client;
-use crate::transport::ssh::quote;
 
 /// Prints one fact on each line. It does not touch the API's socket, which would start a stopped daemon.
 const SURVEY: &str = r#"

@@ -11,6 +11,8 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::ProgressMessage;
+use shoal_client::stream::JsonStream;
+use shoal_client::{Call, Client, registry_auth};
 use shoal_compose::Build;
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
@@ -28,9 +30,6 @@ use crate::flags::csv::{CsvError, fields, invalid_value, key_value, required};
 use crate::flags::host_entry::HostEntry;
 use crate::flags::pair::{Pair, label, to_map, variable, with_inherited_value};
 use crate::limits::BUILD_SECRETS_BYTES_MAX;
-use crate::transport::call::Call;
-use crate::transport::stream::JsonStream;
-use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct BuildArgs {

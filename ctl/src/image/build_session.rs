@@ -13,6 +13,7 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::TokioExecutor;
+use shoal_client::{Call, Client};
 use shoal_console::error::Error;
 use tokio_util::io::StreamReader;
 use tonic::{Request, Response, Status, Streaming};
@@ -21,8 +22,6 @@ use tonic_prost::ProstCodec;
 use super::build_context::{Context, is_url};
 use super::build_ssh::Agent;
 use crate::archive::produce;
-use crate::transport::Client;
-use crate::transport::call::Call;
 
 #[derive(Debug, Default)]
 pub(super) struct Session {

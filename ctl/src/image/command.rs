@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::ImageDeleteItem;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::streams::{print_formatted, print_line};
 
@@ -11,7 +12,6 @@ use super::list::{ImageListArgs, list};
 use super::publish::{PushArgs, SaveArgs, TagArgs, push, save, tag};
 use crate::output::Inspection;
 use crate::prune::{self, BuilderPruneArgs, ImagePruneArgs};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {

@@ -7,7 +7,9 @@ use clap::Args;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use shoal_client::{Client, RequestBody, registry_auth};
 use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::input::stdin;
 use shoal_console::screen::Screen;
 use shoal_console::streams::{is_terminal, print_line};
 use shoal_syntax::reference::Parts;
@@ -17,9 +19,6 @@ use tokio_util::io::ReaderStream;
 use super::progress::show_progress;
 use crate::failure::FlagError;
 use crate::service::with_tag;
-use crate::transport::call::RequestBody;
-use crate::transport::stdin::stdin;
-use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
 pub(crate) struct PullArgs {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::ImageSummary;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::streams::print_formatted;
@@ -10,7 +11,6 @@ use time::OffsetDateTime;
 use crate::flags::ListFlags;
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ImageListArgs {

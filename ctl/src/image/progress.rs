@@ -2,12 +2,11 @@
 
 use serde_json::Value;
 use shoal_api::types::ProgressMessage;
+use shoal_client::Call;
+use shoal_client::stream::JsonStream;
 use shoal_console::error::Error;
 use shoal_console::human::size;
 use shoal_console::screen::{Line, Screen};
-
-use crate::transport::call::Call;
-use crate::transport::stream::JsonStream;
 
 /// Displays a progress stream until it ends. An error in the stream fails the call.
 pub(crate) async fn show_progress(call: Call<'_>, action: &'static str, screen: Screen) -> Result<(), Error> {

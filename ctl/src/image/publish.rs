@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use hyper::body::Incoming;
+use shoal_client::stream::next_chunk;
+use shoal_client::{Client, registry_auth};
 use shoal_console::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{is_terminal, print_bytes, print_line};
@@ -15,8 +17,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::fetch::split;
 use super::progress::follow_progress;
-use crate::transport::stream::next_chunk;
-use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
 pub(crate) struct TagArgs {

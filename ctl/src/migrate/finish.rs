@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use shoal_api::types::{LocalNodeState, SystemInfo};
+use shoal_client::ssh::{DOCKER, quote};
 use shoal_console::error::Error;
 use shoal_console::streams::{note, print_line};
 
@@ -14,7 +15,6 @@ use super::obstacles::Findings;
 use super::settings::SOCKET_MARKER;
 use super::{cutover, objects, secrets, state};
 use crate::hosts::{Host, confirm};
-use crate::transport::ssh::{DOCKER, quote};
 
 /// The mask keeps an upgrade of Docker's package from starting it. A unit in /etc/systemd/system cannot be masked.
 const REPLACE_DOCKER: &str = r#"

@@ -8,11 +8,11 @@ use shoal_api::types::{
     ClusterInfo, Config, ContainerInspect, ContainerSummary, ImageSummary, MountPoint, NetworkResource, Node, Secret,
     Service, SystemInfo, Task, TaskState, Volume, VolumeListResponse,
 };
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 
 use super::fleet::Fleet;
 use crate::hosts::{Host, list_nodes};
-use crate::transport::{Client, Filters};
 
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 

@@ -10,6 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use shoal_api::types::{Base64Bytes, ImageInspect, NodeAvailability, NodeRole, Secret, SecretSpec, Task, TaskState};
+use shoal_client::ssh::DOCKER;
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 
@@ -18,8 +20,6 @@ use super::inventory::Inventory;
 use super::obstacles::Findings;
 use crate::hosts::{Host, wait_until};
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
-use crate::transport::ssh::DOCKER;
-use crate::transport::{Client, Filters};
 
 /// The name of the temporary service, and of its empty image.
 pub(super) const READER: &str = "shoal-migrate-secrets";

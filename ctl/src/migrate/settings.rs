@@ -3,6 +3,7 @@
 use futures_util::future::try_join_all;
 use serde_json::{Map, Value, json};
 use shoal_api::types::Plugin;
+use shoal_client::ssh::quote;
 use shoal_console::error::Error;
 use shoal_syntax::human::byte_size;
 
@@ -12,7 +13,6 @@ use super::inventory::{DockerHost, Inventory};
 use super::obstacles::Findings;
 use crate::hosts::{Host, Subnet};
 use crate::limits::DISK_RESERVE_BYTES;
-use crate::transport::ssh::quote;
 
 /// While this file exists, containers that mount Docker's socket get Shoal's. If it says "host", the host does too.
 pub(super) const SOCKET_MARKER: &str = "/etc/shoal/replace-docker-socket";

@@ -8,6 +8,7 @@ use futures_util::future::{LocalBoxFuture, select_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{Config, ConfigSpec, RestartPolicyConfig, TaskState};
+use shoal_client::Filters;
 use shoal_console::error::Error;
 
 use super::fleet::Fleet;
@@ -15,7 +16,6 @@ use super::groups::Group;
 use super::inventory::Inventory;
 use super::step::Phase;
 use crate::hosts::{Host, Session};
-use crate::transport::Filters;
 
 const PREFIX: &str = "shoal-migration-";
 const LABEL: &str = "state";

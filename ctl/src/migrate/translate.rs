@@ -9,12 +9,12 @@ use shoal_api::types::{
     ContainerCreateRequest, ContainerInspect, Ipam, Mount, MountType, NetworkCreateRequest, NetworkResource,
     NetworkingConfig, Platform, PublishMode, Service, ServiceSpec,
 };
+use shoal_client::registry_auth::registry_of;
 use shoal_console::human::short_id;
 use shoal_syntax::label::{COMPLETED, STOPPED};
 
 use super::groups::{is_anonymous, is_predefined};
 use super::inventory::Inventory;
-use crate::transport::registry_auth::registry_of;
 
 /// Docker's own bookkeeping, and the name of an interface that Docker still has.
 const DROPPED_OPTIONS: [&str; 4] = [

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::Move;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
@@ -9,7 +10,6 @@ use super::list::{ListArgs, list};
 use super::watch::follow;
 use crate::flags::WaitFlags;
 use crate::node::resolve;
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MoveCommand {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::Move;
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::human::age_unix;
 use shoal_console::streams::print_formatted;
@@ -9,7 +10,6 @@ use time::OffsetDateTime;
 
 use super::status::{copied, phase_name};
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use shoal_api::types::{Move, MovePhase};
+use shoal_client::Client;
 use shoal_console::error::{Error, Operation};
 use shoal_console::escape;
 use shoal_console::follow::Follow;
@@ -14,7 +15,6 @@ use super::list::fetch_moves;
 use super::status::{copied, phase_name};
 use crate::flags::WaitFlags;
 use crate::limits::{MOVE_CLEANUP_WAIT, MOVE_OBSTACLE_WAIT};
-use crate::transport::Client;
 
 /// Prints the IDs of new moves and, unless detached, waits for them. Fails if one of them does not succeed.
 pub(crate) async fn follow(client: &Client, moves: Vec<Move>, flags: &WaitFlags) -> Result<(), Error> {

@@ -2,13 +2,13 @@
 
 use clap::{ArgAction, Args};
 use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{confirmed, print_line};
 
 use crate::failure::FlagError;
 use crate::flags::pair::{Filter, Pair, label, to_filters, to_map};
 use crate::flags::subnets::SubnetFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct NetworkCreateArgs {

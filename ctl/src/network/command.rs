@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::NetworkResource;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::order::natural;
@@ -12,7 +13,6 @@ use super::connection::{NetworkConnectArgs, NetworkDisconnectArgs, connect, disc
 use super::verify::{NetworkVerifyArgs, verify};
 use crate::flags::ListFlags;
 use crate::output::{Inspection, Listing, Row};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {

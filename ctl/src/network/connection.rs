@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use clap::Args;
 use shoal_api::types::{EndpointIpamConfig, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 
 use crate::flags::pair::{Pair, label, to_map};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct NetworkConnectArgs {

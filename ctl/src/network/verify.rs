@@ -2,12 +2,12 @@
 
 use clap::Args;
 use shoal_api::types::HostVerification;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::order::natural;
 use shoal_console::streams::print_formatted;
 
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct NetworkVerifyArgs {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{Move, Node, NodeAvailability, NodeRole, NodeSpec};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
@@ -13,7 +14,6 @@ use crate::flags::WaitFlags;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, to_map};
 use crate::moves::follow;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {

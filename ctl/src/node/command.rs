@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::NodeRole;
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::change::{UpdateArgs, change_roles, update};
@@ -11,7 +12,6 @@ use super::show::{InspectArgs, TasksArgs, inspect, tasks};
 use super::stats::{NodeStatsArgs, stats};
 use crate::flags::ListFlags;
 use crate::hosts::{AddArgs, RebootArgs, RetireArgs, add, reboot, retire};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {

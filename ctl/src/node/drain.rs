@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{FloatingStatus, Node, NodeState, Task, TaskState};
+use shoal_client::{Client, Filters};
 use shoal_console::error::{Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -10,7 +11,6 @@ use shoal_console::streams::note;
 use tokio::time::Instant;
 
 use crate::limits::{FAILURES_MAX, STABLE_FOR};
-use crate::transport::{Client, Filters};
 
 /// The state of a drain at one poll.
 #[derive(Debug)]

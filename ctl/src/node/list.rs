@@ -1,13 +1,13 @@
 //! `shoal node ls`.
 
 use shoal_api::types::{Node, NodeAvailability, NodeState, Reachability, SystemInfo, TlsInfo};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::order::natural;
 use shoal_console::streams::{note, print_formatted};
 
 use crate::flags::ListFlags;
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 pub(crate) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error> {
     let call = client.get("/nodes", "list the nodes").filters(&flags.filters());

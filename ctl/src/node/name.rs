@@ -1,9 +1,8 @@
 //! Resolves a node name given on the command line, including `self`.
 
 use shoal_api::types::SystemInfo;
+use shoal_client::Client;
 use shoal_console::error::Error;
-
-use crate::transport::Client;
 
 /// Resolves `self` to the ID of the daemon's own node. Other names are returned unchanged.
 pub(crate) async fn resolve(client: &Client, name: &str) -> Result<String, Error> {

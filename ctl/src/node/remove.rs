@@ -4,13 +4,13 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 use shoal_api::types::{Node, Service, StringMap, Swarm, VolumeRecord};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, note, print_line};
 use shoal_syntax::label::WAIT_FOR_VOLUMES;
 
 use super::volumes::{describe, fetch_records};
 use crate::failure::CommandError;
-use crate::transport::Client;
 
 const ACTION: &str = "remove the node";
 

@@ -8,13 +8,13 @@ use std::time::Instant;
 
 use clap::Args;
 use shoal_api::types::{NodeStats, SwarmStats};
+use shoal_client::Call;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::limits::TRANSIENT_ERROR_TIMEOUT;
 use shoal_console::streams::{CLEAR_SCREEN, is_terminal, note, print_formatted};
 
 use crate::limits::STATS_INTERVAL;
 use crate::output::{Listing, Style};
-use crate::transport::call::Call;
 
 #[derive(Args, Debug)]
 pub(crate) struct SampleFlags {

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
+use shoal_client::{Client, Filters};
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::streams::{print, print_formatted};
@@ -16,7 +17,6 @@ use super::list::{availability, manager, state};
 use super::name::resolve;
 use crate::output::{Inspection, decode_for_display};
 use crate::service::{TaskListFlags, render_tasks};
-use crate::transport::{Client, Filters};
 
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {

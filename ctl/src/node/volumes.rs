@@ -1,10 +1,10 @@
 //! Reads the managers' volume records for the commands that take a node out of service, and warns about a drain.
 
 use shoal_api::types::{Move, Node, VolumeRecord};
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use crate::limits::DRAIN_VOLUMES_LISTED_MAX;
-use crate::transport::Client;
 
 /// Returns all records. There are none if the daemon lacks the route (404), or if a manager is too old for it (400).
 pub(crate) async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {

@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use shoal_api::types::Plugin;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::streams::{print_formatted, print_line};
 
 use super::list::{ListArgs, list};
 use super::transfer::{CreateArgs, InstallArgs, UpgradeArgs, create, install, push, upgrade};
 use crate::output::Inspection;
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PluginCommand {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::Plugin;
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::human::{ellipsis, short_id};
 use shoal_console::order::natural;
@@ -9,7 +10,6 @@ use shoal_console::streams::print_formatted;
 
 use crate::flags::ListFlags;
 use crate::output::{Listing, Row};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {

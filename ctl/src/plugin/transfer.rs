@@ -7,6 +7,7 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use shoal_api::types::{Plugin, PluginPrivilege};
+use shoal_client::{Call, Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::{agrees, print_error_line, print_line};
@@ -16,8 +17,6 @@ use crate::archive::{Packer, upload};
 use crate::image::show_progress;
 use crate::output::reference::familiar;
 use crate::service::with_tag;
-use crate::transport::call::Call;
-use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {

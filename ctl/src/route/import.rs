@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
+use shoal_client::Client;
 use shoal_compose as compose;
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
@@ -27,7 +28,6 @@ use self::router::Router;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
 use crate::stack::read_document;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {

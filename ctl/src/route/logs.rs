@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{AccessLogEntry, AccessLogRequest, AccessLogSelection, ProxyNode, Timestamp};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::streams::{note, print_formatted};
@@ -14,7 +15,6 @@ use crate::failure::FlagError;
 use crate::flags::timestamp::unix_timestamp;
 use crate::limits::ACCESS_LOG_INTERVAL;
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}\
     {{if .FailedTasks}} after {{.FailedTasks}} failed{{end}}";

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::{RoutePause, ServiceUpdateResponse};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::streams::{note, print_line};
 use shoal_syntax::duration;
-
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct PauseArgs {

@@ -1,6 +1,7 @@
 //! The subcommands of `shoal secret` and `shoal config`.
 
 use clap::Subcommand;
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::change::{ConfigArgs, RemoveArgs, SecretArgs, create_config, create_secret, remove};
@@ -8,7 +9,6 @@ use super::kind::Kind;
 use super::show::{InspectArgs, inspect, list};
 use super::update::{UpdateArgs, update};
 use crate::flags::ListFlags;
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {

@@ -5,6 +5,7 @@ use std::fmt::{self, Write};
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Config, Secret};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::order::natural;
@@ -14,7 +15,6 @@ use time::OffsetDateTime;
 use super::kind::Kind;
 use crate::flags::ListFlags;
 use crate::output::{Inspection, Listing, Row, decode_for_display};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {

@@ -1,10 +1,9 @@
 //! The API calls that read a service and submit its updated spec.
 
 use shoal_api::types::{Service, ServiceSpec, ServiceUpdateResponse};
+use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
-
-use crate::transport::{Client, registry_auth};
 
 /// Options for a service update request.
 #[derive(Clone, Copy, Debug, Default)]

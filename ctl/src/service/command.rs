@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
@@ -24,7 +25,6 @@ use super::watch::watch_for;
 use crate::backup::{FailoverArgs, failover};
 use crate::flags::{ListFlags, WaitFlags};
 use crate::moves::{ServiceMoveArgs, move_task};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {

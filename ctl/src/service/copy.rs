@@ -1,11 +1,11 @@
 //! `shoal service cp`: runs `cp` on the container of a task. The manager forwards it to the task's node.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 
 use super::selector::{RunningTask, Selection};
 use crate::container::{CopyFlags, Transfer};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceCopyArgs {

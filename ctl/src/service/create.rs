@@ -9,6 +9,7 @@ use shoal_api::types::{
     GenericResource, Limit, Placement, PlacementPreference, Privileges, ReplicatedJob, ReplicatedService,
     ResourceRequirements, Resources, ServiceCreateResponse, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, Ulimit,
 };
+use shoal_client::{Client, registry_auth};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 use shoal_syntax::host_access::Device;
@@ -27,7 +28,6 @@ use crate::flags::pair::{Pair, environment, label, to_map, variable};
 use crate::flags::placement::{GenericAmount, SpreadFlag};
 use crate::flags::publish::PublishedPorts;
 use crate::flags::ulimit::UlimitFlag;
-use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct CreateArgs {

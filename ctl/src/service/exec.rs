@@ -1,11 +1,11 @@
 //! `shoal service exec`: runs `exec` in the container of a task. The manager forwards it to the task's node.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::selector::Selection;
 use crate::container::ExecFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceExecArgs {

@@ -1,14 +1,14 @@
 //! Shows the log tail of the task whose failure ended a deployment.
 
 use shoal_api::types::{Service, Task, TaskState};
+use shoal_client::stream::{Frames, next_chunk};
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_console::human::short_id;
 use shoal_console::streams::note;
 
 use super::api::fetch;
 use crate::limits::FAILURE_LOG_LINES;
-use crate::transport::stream::{Frames, next_chunk};
-use crate::transport::{Client, Filters};
 
 /// Prints the last log lines of the service's most recently created failed task. Prints nothing if there are none or
 /// they are unavailable; the failure itself is reported separately.
@@ -50,7 +50,7 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
             continue;
         }
         frames.push(&chunk);
-        while let Some((_, line)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
+        while let Some((_, line)) = frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source })? {
             lines.extend(String::from_utf8_lossy(&line).lines().map(str::to_owned));
         }
     }

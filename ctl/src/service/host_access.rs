@@ -1,11 +1,11 @@
 //! Checks that the daemon applies the labels for privileged mode, devices and the size of `/dev/shm`.
 
 use shoal_api::types::{ServiceSpec, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_syntax::host_access::HostAccess;
 
 use crate::failure::FlagError;
-use crate::transport::Client;
 
 /// The first format version whose daemons apply the labels.
 const FORMAT_VERSION_MIN: u32 = 4;

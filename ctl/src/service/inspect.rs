@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{NetworkResource, Service};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::escape;
 use shoal_console::streams::{print, print_formatted};
@@ -12,7 +13,6 @@ use shoal_console::streams::{print, print_formatted};
 use super::pretty::pretty;
 use crate::failure::FlagError;
 use crate::output::{Inspection, decode_for_display};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {

@@ -1,6 +1,7 @@
 //! `shoal service ls`.
 
 use shoal_api::types::{Service, ServiceMode};
+use shoal_client::{Client, Filters};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::order::natural;
@@ -9,7 +10,6 @@ use shoal_console::streams::print_formatted;
 use crate::flags::ListFlags;
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, port};
-use crate::transport::{Client, Filters};
 
 pub(super) async fn list(flags: ListFlags, client: &Client) -> Result<u8, Error> {
     list_services(&flags, &Filters::new(), client).await.map(|_| EXIT_SUCCESS)

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{Node, Service, Task};
+use shoal_client::Client;
+use shoal_client::stream::{Channel, Frames, next_chunk};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::escape;
 use shoal_console::human::short_id;
@@ -15,8 +17,6 @@ use time::OffsetDateTime;
 use super::tasks::slot_or_node;
 use crate::failure::FlagError;
 use crate::flags::LogFlags;
-use crate::transport::Client;
-use crate::transport::stream::{Channel, Frames, next_chunk};
 
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
@@ -78,7 +78,9 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
             continue;
         }
         frames.push(&chunk);
-        while let Some((channel, line)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
+        while let Some((channel, line)) =
+            frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source })?
+        {
             let is_plain = args.raw || channel == Channel::System;
             let prefixed = if is_plain { line.to_vec() } else { prefixer.with_prefix(&line).await? };
             channel.print(&prefixed, ACTION)?;

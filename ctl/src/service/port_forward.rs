@@ -14,6 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use shoal_client::{Client, read_hijacked};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::limits::POLL_INTERVAL;
 use shoal_console::streams::{note, print_error_bytes, print_line};
@@ -26,8 +27,6 @@ use super::selector::{RunningTask, Selection};
 use crate::failure::CommandError;
 use crate::flags::port_mapping::{PortMapping, port_mapping};
 use crate::limits::{FORWARD_BUFFER_BYTES, FORWARD_CHECK_INTERVAL, FORWARDED_CONNECTIONS_MAX};
-use crate::transport::Client;
-use crate::transport::endpoint::read_hijacked;
 
 #[derive(Args, Debug)]
 pub(crate) struct PortForwardArgs {

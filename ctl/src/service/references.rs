@@ -7,6 +7,7 @@ use shoal_api::types::{
     Config, ConfigReference, ContainerSpec, DistributionInspect, FileTarget, NetworkAttachmentConfig, NetworkResource,
     OciPlatform, Placement, Platform, Secret, SecretReference, ServiceSpec,
 };
+use shoal_client::{Client, Filters, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 
@@ -14,7 +15,6 @@ use super::flags::RegistryFlags;
 use super::spec::container;
 use crate::failure::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
-use crate::transport::{Client, Filters, registry_auth};
 
 /// Returns the ID of a swarm-scoped network.
 pub(crate) async fn network_id(client: &Client, name: &str) -> Result<String, Error> {

@@ -5,6 +5,8 @@
 
 use clap::Args;
 use shoal_api::types::{OneOffSpec, Task, TaskState, UpperIdResponse};
+use shoal_client::stream::JsonStream;
+use shoal_client::{Client, Filters};
 use shoal_console::error::{EXIT_INTERRUPTED, Error, START};
 use shoal_console::limits::POLL_INTERVAL;
 use shoal_console::streams::note;
@@ -13,8 +15,6 @@ use tokio::time::sleep;
 
 use crate::container::{check_terminal, run_one_off};
 use crate::flags::pair::{variable, with_inherited_value};
-use crate::transport::stream::JsonStream;
-use crate::transport::{Client, Filters};
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceRunArgs {

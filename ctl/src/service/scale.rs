@@ -1,6 +1,7 @@
 //! `shoal service scale web=3 db=2`.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 
@@ -8,7 +9,6 @@ use super::api::{UpdateOptions, fetch, send};
 use super::update::set_replicas;
 use super::watch::watch;
 use crate::failure::FlagError;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ScaleArgs {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use shoal_api::types::{Node, NodeState, Service, Task, TaskState};
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_console::human::short_id;
 use shoal_console::order::natural;
@@ -16,7 +17,6 @@ use shoal_syntax::reason::{ErrorCode, TaskReason};
 use super::progress::is_by_node;
 use super::tasks::slot_or_node;
 use crate::limits::SLOTS_LISTED_MAX;
-use crate::transport::{Client, Filters};
 
 /// A running task. It is displayed as `task web.1 on node host2`.
 #[derive(Clone, Debug, PartialEq, Eq)]

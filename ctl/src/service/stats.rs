@@ -3,6 +3,7 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use shoal_api::types::{NodeStats, TaskStats};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::human::short_id;
 use shoal_console::order::natural;
@@ -11,7 +12,6 @@ use crate::node::{SampleFlags, Samples};
 use crate::output::listing::Column;
 use crate::output::usage_figures::{UNKNOWN, in_and_out, percent, used_of};
 use crate::output::{Listing, Row};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceStatsArgs {

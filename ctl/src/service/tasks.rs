@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{Node, Service, ServiceMode, Task};
+use shoal_client::{Client, Filters};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::order::natural;
@@ -16,7 +17,6 @@ use crate::flags::ListFlags;
 use crate::limits::LIST_ERROR_WIDTH;
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, port};
-use crate::transport::{Client, Filters};
 
 #[derive(Args, Debug)]
 pub(crate) struct TasksArgs {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 use shoal_syntax::label::AUTOSCALE;
@@ -18,7 +19,6 @@ use super::watch::watch_for;
 use crate::failure::FlagError;
 use crate::flags::attachment::{FileFlag, NetworkFlag};
 use crate::flags::shell_split::ShellWords;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {

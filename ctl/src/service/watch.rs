@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Node, NodeState, Task, TaskExplanation, TaskState};
+use shoal_client::{Client, Filters};
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::{Line, Screen};
@@ -13,7 +14,6 @@ use super::api::fetch;
 use super::failure_logs;
 use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error, start_error};
 use crate::failure::CommandError;
-use crate::transport::{Client, Filters};
 
 /// Watches a service that was created, changed or scaled.
 pub(crate) async fn watch(client: &Client, service: &str, quiet: bool) -> Result<u8, Error> {

@@ -1,11 +1,10 @@
 //! `shoal stack allow` and `shoal stack disallow`.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 use shoal_syntax::access::{Allowance, Allowances};
-
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct AllowArgs {

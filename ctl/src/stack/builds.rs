@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use shoal_api::types::ImageInspect;
+use shoal_client::Client;
 use shoal_compose::{Build, Stack, service_name};
 use shoal_console::error::Error;
 use shoal_console::input;
@@ -17,7 +18,6 @@ use super::request::{read_data, with_values};
 use crate::image::build_for_stack;
 use crate::limits::{FAILURE_LOG_LINES, SPEC_BYTES_MAX};
 use crate::service::with_tag;
-use crate::transport::Client;
 
 /// One build, for all the services that describe it in the same way.
 struct Job {

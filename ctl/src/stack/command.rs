@@ -1,6 +1,7 @@
 //! The subcommands of `shoal stack`.
 
 use clap::Subcommand;
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::allow::{self, AllowArgs};
@@ -10,7 +11,6 @@ use super::list::{ServicesArgs, TasksArgs, list, services, tasks};
 use super::load::{ConfigArgs, config};
 use super::remove::{RemoveArgs, remove};
 use crate::system::FormatArgs;
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StackCommand {

@@ -26,11 +26,11 @@ mod up;
 mod version;
 
 use clap::{Args, Subcommand};
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::down::ComposeDownArgs;
 use super::project::ProjectFlags;
-use crate::transport::Client;
 use options::Options;
 
 #[derive(Args, Debug)]

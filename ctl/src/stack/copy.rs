@@ -8,6 +8,7 @@ use futures_util::TryStreamExt;
 use http_body_util::BodyExt;
 use hyper::Method;
 use shoal_api::types::{FileEdit, FileEdits, FileKind, FileStatRequest, FileStatResponse, FileState, NodeState};
+use shoal_client::{Call, Client};
 use shoal_console::error::Error;
 use shoal_plan::edits::{LocalFiles, RemoteFiles, infer_record};
 use shoal_plan::{CopyOnNode, CopyUpdate, CopyVolume, RECORD_PATH, SentRecord, SwarmFacts};
@@ -17,7 +18,6 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use super::tree::Hasher;
 use crate::archive::{extract, upload};
-use crate::transport::{Call, Client};
 
 const READ: &str = "read the swarm's copy of the project's files";
 const EDIT: &str = "send the edits";

@@ -5,6 +5,7 @@ use std::pin::pin;
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::{ReleaseOptions, Revision};
+use shoal_client::Client;
 use shoal_compose::{Dialect, Stack};
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
@@ -22,7 +23,6 @@ use super::release::{self, ReleaseFlags, revisions_path};
 use super::{one_by_one, wait};
 use crate::limits::CONCURRENT_WATCHES_MAX;
 use crate::service::watch_without_progress;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct DeployArgs {

@@ -8,6 +8,7 @@ mod volumes;
 
 use clap::Args;
 use shoal_api::types::Service;
+use shoal_client::Client;
 use shoal_compose::service_name;
 use shoal_console::error::{EXIT_SUCCESS, Error, daemon_text};
 use shoal_console::screen::Screen;
@@ -24,7 +25,6 @@ use super::remove::{RemoveArgs, other_members, remove};
 use super::stop::{Ending, end_services};
 use super::wait::check_timeout;
 use super::{edits, select};
-use crate::transport::Client;
 use images::Images;
 use volumes::Deletion;
 

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use shoal_api::types::{ReleaseOptions, Revision};
+use shoal_client::Client;
 use shoal_compose::{Dialect, Stack, declared_binds};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -21,7 +22,6 @@ use super::project::ProjectFlags;
 use super::release::revisions_path;
 use super::transfer::Sender;
 use crate::limits::UNSENT_CHECK_TIMEOUT;
-use crate::transport::Client;
 
 /// Returns the project with its bind mounts but without its services, or `None` if there are no files.
 pub(super) fn outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {

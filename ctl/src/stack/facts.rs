@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
 use shoal_api::types::{MountType, Node, NodeHostPaths, NodeState, Service, SystemInfo};
+use shoal_client::Client;
 use shoal_compose::{STACK_LABEL, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -20,7 +21,6 @@ use super::copy::RemoteCopy;
 use super::disk::LocalDisk;
 use super::members::{stack_filters, stack_services};
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
-use crate::transport::Client;
 
 /// Gathers the facts for a project whose deployed services are `services`. Also returns what the nodes were asked.
 pub(super) async fn gather(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use shoal_api::types::{Revision, RevisionService, RollbackRequest};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human::timestamp_unix;
 use shoal_console::streams::{note, print_formatted};
@@ -13,7 +14,6 @@ use super::name::name;
 use super::release::{ReleaseFlags, print_changes, revisions_path, state_name};
 use crate::failure::CommandError;
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct HistoryArgs {

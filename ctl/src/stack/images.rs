@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
+use shoal_client::{Client, registry_auth};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -16,7 +17,6 @@ use shoal_syntax::label::PRE_START;
 use super::members::StackObjects;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
 use crate::service::{RegistryFlags, look_up_image, with_tag};
-use crate::transport::{Client, registry_auth};
 
 #[derive(Args, Debug, Default)]
 pub(super) struct ImageFlags {

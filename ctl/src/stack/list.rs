@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use shoal_api::types::{Service, Task};
+use shoal_client::{Client, Filters};
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::order::natural;
@@ -16,7 +17,6 @@ use crate::flags::ListFlags;
 use crate::output::{Listing, Row, Style};
 use crate::service::{TaskListFlags, list_services, render_tasks};
 use crate::system::FormatArgs;
-use crate::transport::{Client, Filters};
 
 #[derive(Args, Debug)]
 pub(crate) struct TasksArgs {

@@ -1,9 +1,8 @@
 //! Checks whether the managers have what `shoal compose` needs. Older ones would ignore its labels and fields.
 
 use shoal_api::types::Node;
+use shoal_client::Client;
 use shoal_console::error::Error;
-
-use crate::transport::Client;
 
 /// The format version of `shoal.stopped`, `KeepFailed` and a one-off task's `Command`.
 const COMPOSE_VERSION: u32 = 13;

@@ -1,6 +1,7 @@
 //! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest};
+use shoal_client::Client;
 use shoal_compose::{Dialect, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -16,7 +17,6 @@ use super::members::StackObjects;
 use super::release::revisions_path;
 use super::transfer::Sender;
 use super::{builds, facts, networks, request, secrets, select};
-use crate::transport::Client;
 
 /// A release that is ready to be sent, apart from its options.
 #[derive(Default)]

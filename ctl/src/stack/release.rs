@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
 use shoal_console::limits::POLL_INTERVAL;
@@ -15,7 +16,6 @@ use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::limits::{FIRST_POLL_INTERVAL, RELEASE_MONITOR};
 use crate::service::print_task_tail;
-use crate::transport::Client;
 
 /// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
 const KEEP_SECRETS_VERSION: u32 = 12;

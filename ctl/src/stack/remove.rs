@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use shoal_api::types::Service;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
@@ -13,7 +14,6 @@ use super::members::{StackObjects, check_visible};
 use super::name::name;
 use super::release::revisions_path;
 use super::wait::until_stopped;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {

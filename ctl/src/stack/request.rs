@@ -5,6 +5,7 @@ mod environment;
 use std::collections::BTreeMap;
 
 use shoal_api::types::{NetworkResource, ReleaseRequest, ReleaseService, Secret, SecretSpec, ServiceSpec};
+use shoal_client::Client;
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
 use shoal_console::error::Error;
 use shoal_console::input;
@@ -16,7 +17,6 @@ use crate::failure::{CommandError, FlagError};
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
 use crate::service::check_host_access;
-use crate::transport::Client;
 
 /// The services are in the stack's order, and their images are not resolved yet.
 pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects) -> Result<ReleaseRequest, Error> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest, ReleaseService, Revision, SecretSpec, ServiceSpec};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_plan::{EditedSecret, SecretName};
@@ -11,7 +12,6 @@ use super::release::revisions_path;
 use super::request::find_existing;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
-use crate::transport::Client;
 
 /// Adds the secrets and configs of deployed services with their new data, unless the request has them.
 pub(super) async fn add_edited(

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{ReleaseRequest, SecretSpec, StringMap};
+use shoal_client::Client;
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::Error;
 use shoal_console::input;
@@ -16,7 +17,6 @@ use shoal_syntax::human::counted;
 use super::copy::{RemoteCopy, encode};
 use super::disk::LocalDisk;
 use super::tree::{Archive, Times, Tree, append_directory, append_file, send_image};
-use crate::transport::Client;
 
 /// Sends one project's files.
 pub(super) struct Sender<'a> {

@@ -13,6 +13,7 @@ use hyper::Method;
 use rustix::fs::Access;
 use sha2::{Digest, Sha256};
 use shoal_api::types::ProjectFiles;
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::Directory;
@@ -23,7 +24,6 @@ use tar::{Builder, EntryType, Header};
 
 use crate::archive::upload;
 use crate::limits::PROJECT_FILE_HEAD_BYTES;
-use crate::transport::Client;
 
 /// The start of the names of the directories into which `compose fetch` downloads, or sets local files aside.
 pub(crate) const STAGING_PREFIX: &str = ".shoal-fetch-";

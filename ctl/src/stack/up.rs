@@ -1,6 +1,7 @@
 //! `shoal up`, and the flags that `shoal compose up` shares with it: release a project, or some of its services.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_compose::Stack;
 use shoal_console::error::Error;
 use shoal_plan::{Builds, Names, Recreate};
@@ -8,7 +9,6 @@ use shoal_plan::{Builds, Names, Recreate};
 use super::deploy::DeployFlags;
 use super::project::ProjectFlags;
 use super::select;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpArgs {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
+use shoal_client::Client;
 use shoal_console::error::{Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::limits::POLL_INTERVAL;
@@ -16,7 +17,6 @@ use super::containers::{Snapshot, container_id, has_ended, is_running};
 use super::members::stack_services;
 use crate::limits::STOP_GRACE_PERIOD;
 use crate::service::watch_start;
-use crate::transport::Client;
 
 /// Applies `--wait-timeout`. As in Compose, zero means no limit.
 pub(super) async fn within(

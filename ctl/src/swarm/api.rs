@@ -1,9 +1,8 @@
 //! The API calls that read the swarm and its unlock key, and the text that presents the key.
 
 use shoal_api::types::{Swarm, UnlockRequest};
+use shoal_client::Client;
 use shoal_console::error::Error;
-
-use crate::transport::Client;
 
 /// Fetches the swarm's current state.
 pub(super) async fn fetch(client: &Client) -> Result<Swarm, Error> {

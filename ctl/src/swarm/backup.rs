@@ -15,6 +15,8 @@ use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use shoal_api::types::{BackupRequest, BackupSummary};
+use shoal_client::Client;
+use shoal_client::stream::next_chunk;
 use shoal_console::error::Error;
 use shoal_console::human::{self, size};
 use shoal_console::input::{read_bounded, read_hidden};
@@ -25,8 +27,6 @@ use tokio_util::io::ReaderStream;
 
 use crate::failure::CommandError;
 use crate::output::decode_for_display;
-use crate::transport::Client;
-use crate::transport::stream::next_chunk;
 
 #[derive(Args, Debug)]
 pub(crate) struct BackupArgs {

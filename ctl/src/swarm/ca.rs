@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use shoal_api::types::{ExternalCa, Node, Swarm, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::{Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -17,7 +18,6 @@ use crate::flags::WaitFlags;
 use crate::flags::duration::Nanoseconds;
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pem::pem_file;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct CaArgs {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::input::read_hidden;
 use shoal_console::streams::{note, print, print_line};
@@ -18,7 +19,6 @@ use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
 use crate::failure::CommandError;
 use crate::hosts::{CreateArgs, UpgradeArgs, upgrade};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SwarmCommand {

@@ -2,10 +2,9 @@
 
 use clap::Args;
 use shoal_api::types::{SwarmSpec, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_syntax::label::{self, ACME_EAB, DNS_PROVIDERS, DNS_PUBLISH};
-
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Certificates and DNS")]

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use clap::Args;
 use shoal_api::types::{FloatingCommand, FloatingStatus, SwarmSpec};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::streams::{print_formatted, print_line};
 use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND};
 
 use crate::output::{Inspection, Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Floating addresses")]

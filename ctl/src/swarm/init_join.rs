@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{InitRequest, JoinRequest, NodeAvailability, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
 
@@ -10,7 +11,6 @@ use super::settings::SettingsFlags;
 use super::tokens::{JoinRole, join_text};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::network_address::{Pool, listen_address};
-use crate::transport::Client;
 
 /// The flags that set a node's addresses and availability.
 #[derive(Args, Debug)]

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use shoal_api::types::{InitRequest, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::streams::print;
 
 use super::api::fetch;
 use super::tokens::{JoinRole, join_text};
 use crate::failure::CommandError;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {

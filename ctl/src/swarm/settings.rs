@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{Driver, SwarmSpec, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
 use shoal_syntax::label::{
@@ -16,7 +17,6 @@ use super::route_flags::RouteFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pair::{Pair, label, to_map};
-use crate::transport::Client;
 
 /// Swarm settings, each `None` unless given.
 #[derive(Args, Debug, Default)]

@@ -2,13 +2,13 @@
 
 use clap::{Args, ValueEnum};
 use shoal_api::types::{Node, Swarm, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::streams::{print, print_line};
 
 use super::api::fetch;
 use super::settings::{Rotation, send};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct JoinTokenArgs {

@@ -1,6 +1,7 @@
 //! The subcommands of `shoal system`, most of which also have top-level shortcuts.
 
 use clap::Subcommand;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 
 use super::dial_stdio::dial_stdio;
@@ -11,7 +12,6 @@ use super::info::info;
 use super::inspect::{InspectArgs, inspect};
 use super::version::version;
 use crate::prune::{self, SystemPruneArgs};
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SystemCommand {

@@ -2,13 +2,11 @@
 
 use std::io::ErrorKind;
 
+use shoal_client::{Endpoint, read_hijacked};
 use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::input::stdin;
 use shoal_console::streams::print_bytes;
 use tokio::io::{AsyncWriteExt, copy, split};
-
-use crate::transport::Endpoint;
-use crate::transport::endpoint::read_hijacked;
-use crate::transport::stdin::stdin;
 
 /// Relays until the daemon closes the connection. The end of standard input closes only the sending half.
 pub(crate) async fn dial_stdio(endpoint: &Endpoint) -> Result<u8, Error> {

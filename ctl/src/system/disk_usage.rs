@@ -3,6 +3,7 @@
 
 use clap::Args;
 use shoal_api::types::{DiskUsage, Volume};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::streams::{print, print_formatted};
@@ -10,7 +11,6 @@ use shoal_console::table::aligned;
 use time::OffsetDateTime;
 
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct DiskUsageArgs {

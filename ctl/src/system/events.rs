@@ -3,6 +3,8 @@
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::EventMessage;
+use shoal_client::Client;
+use shoal_client::stream::JsonStream;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{print_formatted, print_line};
 use time::OffsetDateTime;
@@ -13,8 +15,6 @@ use crate::failure::CommandError;
 use crate::flags::pair::{Filter, to_filters};
 use crate::flags::timestamp::unix_timestamp;
 use crate::output::{Inspection, decode_for_display};
-use crate::transport::Client;
-use crate::transport::stream::JsonStream;
 
 #[derive(Args, Debug)]
 pub(crate) struct EventsArgs {

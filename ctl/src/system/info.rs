@@ -4,6 +4,7 @@ use std::fmt::{self, Write};
 
 use serde_json::Value;
 use shoal_api::types::{ClusterInfo, LocalNodeState, SwarmInfo, SystemInfo};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::streams::{note, print, print_formatted};
@@ -12,7 +13,6 @@ use super::format::FormatArgs;
 use crate::failure::CommandError;
 use crate::flags::duration::Nanoseconds;
 use crate::output::{Inspection, decode_for_display};
-use crate::transport::Client;
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref()).map_err(CommandError::Format)?;

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use serde_json::Value;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::streams::print_formatted;
 
 use crate::failure::FlagError;
 use crate::output::Inspection;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct InspectArgs {

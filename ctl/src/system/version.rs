@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 use shoal_api::types::SystemVersion;
+use shoal_client::Client;
+use shoal_client::limits::{API_VERSION_MAX, API_VERSION_MIN};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{print, print_formatted};
 
 use super::format::FormatArgs;
-use crate::limits::{API_VERSION_MAX, API_VERSION_MIN};
 use crate::output::{Inspection, decode_for_display};
-use crate::transport::Client;
 
 pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use shoal_api::types::{
     Node, NodeAvailability, NodeSpec, PlanRequest, ReleaseOptions, Revision, RollbackRequest, Service, ServiceSpec,
 };
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_syntax::label::CANARY;
 use shoal_syntax::reason::ErrorCode;
@@ -27,7 +28,6 @@ use crate::limits::RELEASE_MONITOR;
 use crate::node::drain_warning;
 use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, promote, set_replicas, submit};
 use crate::stack::request_rollback;
-use crate::transport::Client;
 
 #[derive(Debug, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use shoal_api::types::{NetworkResource, RouteList, Service, StringMap, VolumeListResponse};
+use shoal_client::{Call, Client, Filters};
 use shoal_console::error::Error;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
@@ -25,7 +26,6 @@ use super::hub::Hub;
 use super::view;
 use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
 use crate::stack::revisions_path;
-use crate::transport::{Call, Client, Filters};
 
 pub(super) struct App {
     pub(super) client: Client,

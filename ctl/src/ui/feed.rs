@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_api::types::{self, TaskState, User};
+use shoal_client::stream::JsonStream;
+use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use time::OffsetDateTime;
@@ -25,8 +27,6 @@ use crate::limits::{
     UI_COALESCE, UI_EVENT_SEED, UI_POLL_INTERVAL, UI_READ_SLOW, UI_READ_TIMEOUT, UI_RELOAD_INTERVAL_MIN,
     UI_RELOAD_REST_FACTOR, UI_REST_MAX, UI_RETRY_MAX, UI_RETRY_MIN,
 };
-use crate::transport::stream::JsonStream;
-use crate::transport::{Client, Filters};
 
 /// Follows the daemon, and reconnects with backoff.
 pub(super) async fn follow(client: Client, hub: Arc<Hub>) -> Infallible {

@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::api::{App, checked_id};
@@ -20,7 +21,6 @@ use crate::failure::FlagError;
 use crate::flags::log_flags::require_grep;
 use crate::limits::{UI_SEARCH_LINES_MAX, UI_SEARCH_SERVICES_AT_ONCE};
 use crate::service::fetch;
-use crate::transport::Client;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

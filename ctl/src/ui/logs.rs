@@ -9,15 +9,16 @@ use futures_util::stream::unfold;
 use hyper::body::Incoming;
 use serde::Serialize;
 use shoal_api::types::Service;
+use shoal_client::limits::STREAM_LINE_BYTES_MAX;
+use shoal_client::stream::{Channel, Frames, next_chunk};
+use shoal_client::{Call, Client};
 use shoal_console::error::Error;
 
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
 use super::view::{json_line, milliseconds};
-use crate::limits::{STREAM_LINE_BYTES_MAX, UI_LOG_LINES, UI_LOG_LINES_PER_TASK_MAX};
+use crate::limits::{UI_LOG_LINES, UI_LOG_LINES_PER_TASK_MAX};
 use crate::service::fetch;
-use crate::transport::stream::{Channel, Frames, next_chunk};
-use crate::transport::{Call, Client};
 
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -99,7 +100,7 @@ impl Decoder {
 
     fn next(&mut self) -> Result<Option<(Channel, Bytes)>, Error> {
         match self {
-            Self::Multiplexed(frames) => frames.next().map_err(|source| Error::Frames { action: ACTION, source }),
+            Self::Multiplexed(frames) => frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source }),
             Self::Terminal(buffer) => {
                 let end = buffer.iter().position(|byte| *byte == b'\n').map(|index| index + 1);
                 let end = end.or((buffer.len() > STREAM_LINE_BYTES_MAX).then_some(buffer.len()));

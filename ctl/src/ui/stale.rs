@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use shoal_client::Filters;
+
 use crate::limits::UI_REFETCH_IDS_MAX;
-use crate::transport::Filters;
 
 /// Some or all objects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,6 +22,7 @@ use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::json;
 use shoal_api::types::{ExecCreateRequest, ExecStartRequest, IdResponse, Task, TaskState};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
@@ -31,7 +32,6 @@ use super::api::{App, checked_id};
 use super::failure::Failure;
 use super::view::json_line;
 use crate::limits::{UI_HEARTBEAT_INTERVAL, UI_READ_TIMEOUT, UI_TERMINAL_GREETING_BYTES_MAX, UI_TERMINALS_MAX};
-use crate::transport::Client;
 
 type Connection = TokioIo<Upgraded>;
 type Stdin = Mutex<WriteHalf<Connection>>;

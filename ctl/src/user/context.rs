@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::UserCredentials;
+use shoal_client::Call;
 use shoal_console::error::Error;
 use shoal_console::streams::{note, print_line};
 use shoal_fs::{AtomicFile, Durability};
 
 use crate::flags::duration::PositiveNanoseconds;
-use crate::transport::Call;
 
 #[derive(Args, Debug)]
 pub(crate) struct ContextFlags {

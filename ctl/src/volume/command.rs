@@ -5,6 +5,7 @@ use hyper::Method;
 use shoal_api::types::{
     ClusterVolumeSpec, NodeAvailability, Volume, VolumeForgetResponse, VolumeUpdateRequest, VolumesPruneResponse,
 };
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::streams::{confirmed, note, print_formatted, print_line};
@@ -15,7 +16,6 @@ use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Filter, to_filters};
 use crate::node::resolve;
 use crate::output::Inspection;
-use crate::transport::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {

@@ -1,6 +1,7 @@
 //! `shoal volume ls --swarm`: one row for each copy of a volume, whether its node lists it or the managers record it.
 
 use shoal_api::types::{NodeVolume, NodeVolumes, SwarmVolumes, VolumeRecord};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::human;
 use shoal_console::order::natural;
@@ -8,7 +9,6 @@ use shoal_console::streams::{note, print_formatted};
 
 use crate::flags::ListFlags;
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 const ACTION: &str = "list the swarm's volumes";
 

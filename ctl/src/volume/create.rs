@@ -5,6 +5,7 @@ use shoal_api::types::{
     AccessMode, CapacityRange, ClusterVolumeSpec, Empty, MountVolume, NodeAvailability, Topology, TopologyRequirement,
     Volume, VolumeCreateRequest, VolumeScope, VolumeSecret, VolumeSharing,
 };
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::streams::print_line;
 
@@ -12,7 +13,6 @@ use crate::failure::{FlagError, PairError};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Pair, label, to_map};
 use crate::flags::quantity::Bytes;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {

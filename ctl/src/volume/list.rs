@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{ClusterVolume, Volume, VolumeListResponse};
+use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::order::natural;
 use shoal_console::streams::{note, print_formatted};
@@ -9,7 +10,6 @@ use shoal_console::streams::{note, print_formatted};
 use super::copies::list_copies;
 use crate::flags::ListFlags;
 use crate::output::{Listing, Row};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {

@@ -85,6 +85,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "ctl",
         &[
+            "shoal-client",
             "shoal-console",
             "shoal-plan",
             "shoal-compose",
@@ -95,6 +96,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("ctl/console", &["shoal-api", "shoal-syntax", "shoal-values"]),
+    ("ctl/client", &["shoal-api", "shoal-console", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use shoal_api::types::{ContainerInspect, RestartPolicyConfig};
+use shoal_client::Client;
 use shoal_console::error::Error;
 
 use super::Originals;
@@ -14,7 +15,6 @@ use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::Group;
 use crate::migrate::state::Record;
 use crate::migrate::step::System;
-use crate::transport::Client;
 
 async fn set_policy(daemon: &Client, id: &str, policy: &RestartPolicyConfig) -> Result<(), Error> {
     let call = daemon.post(format!("/containers/{id}/update"), "change a container's restart policy");

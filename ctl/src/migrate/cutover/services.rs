@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use shoal_api::types::{ContainerInspect, Node, NodeAvailability, PublishMode, Service, Task, TaskState};
+use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_syntax::label::{SLOTS_ON, STOPPED};
@@ -18,7 +19,6 @@ use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::{Group, GroupService, GroupVolume, is_anonymous, volume_names};
 use crate::migrate::step::System;
 use crate::migrate::translate;
-use crate::transport::{Client, registry_auth};
 
 /// On a service in Docker, from its stop until it is restored. Empty for a global service.
 const REPLICAS_LABEL: &str = "shoal-migration.replicas";

@@ -9,6 +9,7 @@ use std::time::Instant;
 use futures_util::future::try_join_all;
 use serde_json::json;
 use shoal_api::types::{Volume, VolumeCreateRequest};
+use shoal_client::ssh::quote;
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_syntax::label::MIGRATED_WITH;
@@ -21,7 +22,6 @@ use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::{Group, GroupVolume, has_data};
 use crate::migrate::state::Record;
 use crate::migrate::step::System;
-use crate::transport::ssh::quote;
 
 /// The copies in one direction. They keep running between the passes, so that the last one reads only what has changed.
 #[derive(Default)]

@@ -1,6 +1,7 @@
 //! `node stats --since` and `service stats --since`: prints the recorded usage, with a row for each interval.
 
 use shoal_api::types::{UsageHistory, UsagePoint};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_formatted};
 use shoal_console::{escape, human};
@@ -11,7 +12,6 @@ use crate::flags::timestamp::unix_timestamp;
 use crate::limits::HISTORY_ROWS;
 use crate::output::usage_figures::{UNKNOWN, in_and_out, used_of};
 use crate::output::{Listing, Row, Style};
-use crate::transport::Client;
 
 impl SampleFlags {
     /// `kind` is `node` or `service`.

@@ -3,6 +3,7 @@
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use shoal_api::types::Service;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::streams::{is_terminal, note};
 use shoal_console::terminal::stdin_is_terminal;
@@ -15,7 +16,6 @@ use crate::service::{copy_with_tasks, exec_in_task, print_logs};
 use crate::stack::containers::{Snapshot, container_id};
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct LogsArgs {

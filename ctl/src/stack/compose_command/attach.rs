@@ -11,6 +11,7 @@ use std::pin::pin;
 
 use clap::Args;
 use shoal_api::types::{Service, Task, TaskState};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -27,7 +28,6 @@ use crate::stack::project::ProjectFlags;
 use crate::stack::select;
 use crate::stack::stop::{Ending, end_services};
 use crate::stack::up::Selection;
-use crate::transport::Client;
 use logs::{Format, Logs, Start};
 
 #[derive(Args, Debug)]

@@ -5,6 +5,7 @@
 //! has `--project-name` without `--file`.
 
 use shoal_api::types::Service;
+use shoal_client::Client;
 use shoal_compose::service_name;
 use shoal_console::error::Error;
 use shoal_plan::Names;
@@ -14,7 +15,6 @@ use crate::stack::members::{check_visible, stack_services};
 use crate::stack::outline::{Outline, SELECTING_KEYS};
 use crate::stack::project::ProjectFlags;
 use crate::stack::select;
-use crate::transport::Client;
 
 pub(super) struct Deployed {
     pub(super) stack: String,

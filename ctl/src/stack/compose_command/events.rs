@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::{EventMessage, Task};
+use shoal_client::Client;
+use shoal_client::stream::JsonStream;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 use time::OffsetDateTime;
@@ -19,8 +21,6 @@ use crate::stack::containers::{container_id, exit_code};
 use crate::stack::members::stack_filters;
 use crate::stack::project::ProjectFlags;
 use crate::stack::select;
-use crate::transport::Client;
-use crate::transport::stream::JsonStream;
 
 const ACTION: &str = "read the events";
 const LAYOUT: &[BorrowedFormatItem<'_>] =

@@ -1,6 +1,7 @@
 //! `shoal compose wait`: waits until the containers that run now have exited.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -12,7 +13,6 @@ use super::deployed::Deployed;
 use crate::stack::containers::{Snapshot, State, container_id, exit_status, has_ended};
 use crate::stack::down::Removal;
 use crate::stack::project::ProjectFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct WaitArgs {

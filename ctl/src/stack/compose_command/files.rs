@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use shoal_api::types::FileKind;
+use shoal_client::Client;
 use shoal_compose::{DeclaredBind, Stack};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
@@ -22,7 +23,6 @@ use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
 use crate::stack::tree::{STAGING_PREFIX, Tree};
 use crate::stack::{edits, facts};
-use crate::transport::Client;
 
 /// The name of a download in its staging directory.
 const DOWNLOAD: &str = "download";

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_compose::Stack;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
@@ -16,7 +17,6 @@ use crate::service::with_tag;
 use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;
 use crate::stack::{builds, kept_images, select};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct BuildArgs {

@@ -3,6 +3,7 @@
 use clap::Args;
 use futures_util::future::try_join_all;
 use shoal_api::types::{RestartCondition, Service, Task};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
@@ -12,7 +13,6 @@ use crate::stack::containers::{Container, Snapshot, State, container_id, restart
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{exits_within, mark_stopped};
 use crate::stack::wait::{self, grace_period, send_signal};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct KillArgs {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use shoal_api::types::{Service, ServiceSpec, TaskState};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
@@ -22,7 +23,6 @@ use crate::stack::order::{conditions, stages};
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{Ending, change, end_services};
 use crate::stack::{edits, select, wait};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct StopArgs {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::TaskState;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
 use shoal_console::streams::{print_formatted, print_line};
@@ -17,7 +18,6 @@ use crate::output::{Listing, Row, Style, port};
 use crate::stack::containers::{Container, Health, Snapshot, State, container_id, exit_code, service_key};
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
-use crate::transport::Client;
 
 /// Compose's states, of which a task never has the last three, and one of Shoal's own.
 const STATES: [&str; 8] = ["created", "restarting", "running", "exited", "unreachable", "paused", "removing", "dead"];

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::{PortConfig, PublishMode};
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 
@@ -9,7 +10,6 @@ use super::deployed::Deployed;
 use crate::output::port::protocol;
 use crate::stack::containers::{Container, Snapshot, State};
 use crate::stack::project::ProjectFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct PortArgs {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use shoal_api::types::ProcessList;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_formatted;
 use shoal_console::table::aligned;
@@ -11,7 +12,6 @@ use crate::node::SampleFlags;
 use crate::service::print_stats;
 use crate::stack::containers::{Snapshot, State, container_id, has_started, service_key};
 use crate::stack::project::ProjectFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct TopArgs {

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde_json::{Value, json};
 use shoal_api::types::Service;
+use shoal_client::Client;
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{print_formatted, print_line};
 use shoal_console::table::aligned;
 
 use crate::stack::containers::{Snapshot, State};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct ProjectsArgs {

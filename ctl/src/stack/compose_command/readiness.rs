@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{ContainerInspect, Service, Task, TaskState};
+use shoal_client::Client;
 use shoal_compose::Stack;
 use shoal_console::error::{Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
@@ -16,7 +17,6 @@ use crate::stack::containers::{
 };
 use crate::stack::members::stack_services;
 use crate::stack::order::{self, Condition};
-use crate::transport::Client;
 
 /// What every container of a service must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

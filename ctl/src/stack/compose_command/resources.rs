@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use serde_json::{Value, json};
 use shoal_api::types::{ImageInspect, SwarmVolumes};
+use shoal_client::Client;
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human;
@@ -18,7 +19,6 @@ use super::deployed::Deployed;
 use crate::output::{Listing, Row, Style};
 use crate::stack::containers::Snapshot;
 use crate::stack::project::ProjectFlags;
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct ImagesArgs {

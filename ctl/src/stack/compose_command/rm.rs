@@ -1,6 +1,7 @@
 //! `shoal compose rm`: removes the services whose containers have all stopped. Their networks and named volumes stay.
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, note, print_line};
 use shoal_plan::Names;
@@ -13,7 +14,6 @@ use crate::stack::down::Removal;
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{Ending, end_services};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct RmArgs {

@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use clap::Args;
 use shoal_api::types::{NetworkResource, OneOffSpec};
+use shoal_client::Client;
 use shoal_compose::{Dialect, service_name};
 use shoal_console::error::Error;
 use shoal_plan::one_off::{self, Parent};
@@ -25,7 +26,6 @@ use crate::stack::load::FileFlags;
 use crate::stack::managers::managers_are_current;
 use crate::stack::project::ProjectFlags;
 use crate::stack::select::{self, Names};
-use crate::transport::Client;
 
 #[derive(Args, Debug)]
 pub(super) struct RunArgs {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use shoal_client::Client;
 use shoal_compose::service_name;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::is_terminal;
@@ -22,7 +23,6 @@ use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
 use crate::stack::up::{Selection, SelectionFlags};
 use crate::stack::{select, wait};
-use crate::transport::Client;
 
 // `--timeout` has Compose's meaning too, so the release's own flag of that name steps aside.
 #[derive(Args, Debug)]

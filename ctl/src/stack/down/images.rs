@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use shoal_client::Client;
 use shoal_compose::{IMAGE_LABEL, texts};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
@@ -12,7 +13,6 @@ use shoal_plan::Names;
 use super::Removal;
 use crate::stack::outline::Outline;
 use crate::stack::select;
-use crate::transport::Client;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Images {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{NodeVolume, NodeVolumes, Service, SwarmVolumes, VolumeRecord};
+use shoal_client::Client;
 use shoal_console::error::{Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::limits::POLL_INTERVAL;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::limits::VOLUME_RELEASE_WAIT;
 use crate::stack::copy::RemoteCopy;
-use crate::transport::Client;
 
 /// The volumes of all nodes, and the services that remain in any stack.
 struct Facts {

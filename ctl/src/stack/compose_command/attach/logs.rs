@@ -9,16 +9,17 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use shoal_api::types::Task;
+use shoal_client::Client;
+use shoal_client::limits::STREAM_LINE_BYTES_MAX;
+use shoal_client::stream::{Channel, Frames, next_chunk};
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::limits::POLL_INTERVAL;
 use shoal_console::streams::{note, print_bytes, print_line};
 use tokio::time::{sleep, timeout};
 
-use crate::limits::{LOG_DRAIN_WAIT, STREAM_LINE_BYTES_MAX};
+use crate::limits::LOG_DRAIN_WAIT;
 use crate::stack::containers::container_id;
-use crate::transport::Client;
-use crate::transport::stream::{Channel, Frames, next_chunk};
 
 const ACTION: &str = "read the container's logs";
 /// The ANSI colors that Compose gives to containers in turn.
@@ -175,7 +176,9 @@ async fn print_log(
             continue;
         }
         frames.push(&chunk);
-        while let Some((channel, bytes)) = frames.next().map_err(|source| Error::Frames { action: ACTION, source })? {
+        while let Some((channel, bytes)) =
+            frames.next_frame().map_err(|source| Error::Frames { action: ACTION, source })?
+        {
             match channel {
                 Channel::Stdout => stdout.print(&prefix, &bytes)?,
                 Channel::Stderr => stderr.print(&prefix, &bytes)?,

@@ -6,8 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use shoal_console::error::Error;
 
-use super::endpoint::Endpoint;
-use crate::flags::pair::variable_name;
+use crate::endpoint::Endpoint;
 
 #[derive(Default, Deserialize)]
 struct Settings {
@@ -17,7 +16,7 @@ struct Settings {
 
 impl Endpoint {
     /// Adds the proxy settings for this daemon, in upper and lower case, except for names that `variables` has already.
-    pub(crate) fn with_proxy_variables(&self, mut variables: Vec<String>) -> Result<Vec<String>, Error> {
+    pub fn with_proxy_variables(&self, mut variables: Vec<String>) -> Result<Vec<String>, Error> {
         let proxies = self.config.settings::<Settings>()?.proxies.unwrap_or_default();
         let Some(proxy) = proxies.get(&self.host.to_string()).or(proxies.get("default")) else { return Ok(variables) };
         for kind in ["http", "https", "ftp", "all", "no"] {
@@ -26,7 +25,7 @@ impl Endpoint {
             };
             let lower = format!("{kind}_proxy");
             for name in [lower.to_ascii_uppercase(), lower] {
-                if variables.iter().all(|variable| variable_name(variable) != name) {
+                if variables.iter().all(|variable| variable.split('=').next() != Some(&name)) {
                     variables.push(format!("{name}={value}"));
                 }
             }

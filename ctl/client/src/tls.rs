@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
@@ -12,26 +13,25 @@ use rustls::{ClientConfig, DigitallySignedStruct, InconsistentKeys, RootCertStor
 use shoal_console::error::Error;
 use shoal_console::input;
 
-use super::config::is_missing;
-use crate::limits::CLIENT_FILE_BYTES_MAX;
+use crate::config::is_missing;
 
 #[derive(Debug)]
-pub(super) struct TlsSettings {
+pub(crate) struct TlsSettings {
     /// Whether to verify the daemon's certificate.
-    pub(super) verify: bool,
+    pub(crate) verify: bool,
     /// `None` trusts the system's CAs.
-    pub(super) ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// The client certificate and its key.
-    pub(super) identity: Option<(PathBuf, PathBuf)>,
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
 /// Returns the paths of `cert.pem` and `key.pem` in `dir`, or `None` if neither exists.
-pub(super) fn identity_in(dir: &Path) -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn identity_in(dir: &Path) -> Option<(PathBuf, PathBuf)> {
     Some((dir.join("cert.pem"), dir.join("key.pem"))).filter(|(cert, key)| !is_missing(cert) || !is_missing(key))
 }
 
 impl TlsSettings {
-    pub(super) fn load(&self) -> Result<Arc<ClientConfig>, Error> {
+    pub(crate) fn load(&self) -> Result<Arc<ClientConfig>, Error> {
         let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(Error::Tls)?;

@@ -1,5 +1,6 @@
 //! Streaming response bodies: the JSON lines of pull, load and events, and the multiplexed frames of logs and exec.
 
+use crate::limits::STREAM_LINE_BYTES_MAX;
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -8,23 +9,21 @@ use shoal_console::error::{Error, FrameError};
 use shoal_console::limits::FRAME_BYTES_MAX;
 use shoal_console::streams::{print_bytes, print_error_bytes};
 
-use crate::limits::STREAM_LINE_BYTES_MAX;
-
 /// Reads a body one JSON value at a time. Values may be separated by whitespace or record separators.
 #[derive(Debug)]
-pub(crate) struct JsonStream {
+pub struct JsonStream {
     body: Incoming,
     buffer: BytesMut,
     action: &'static str,
 }
 
 impl JsonStream {
-    pub(crate) fn new(body: Incoming, action: &'static str) -> Self {
+    pub fn new(body: Incoming, action: &'static str) -> Self {
         Self { body, buffer: BytesMut::new(), action }
     }
 
     /// Returns the next value, or `None` at the end.
-    pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
+    pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
         loop {
             if let Some(value) = self.take()? {
                 return Ok(Some(value));
@@ -62,7 +61,7 @@ impl JsonStream {
 }
 
 /// Returns the next chunk of a body, or `None` at the end.
-pub(crate) async fn next_chunk(body: &mut Incoming, action: &'static str) -> Result<Option<Bytes>, Error> {
+pub async fn next_chunk(body: &mut Incoming, action: &'static str) -> Result<Option<Bytes>, Error> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|source| Error::Transport { action, source })?;
         if let Ok(data) = frame.into_data() {
@@ -74,7 +73,7 @@ pub(crate) async fn next_chunk(body: &mut Incoming, action: &'static str) -> Res
 
 /// The stream that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Channel {
+pub enum Channel {
     Stdout,
     Stderr,
     /// An error message from the server, which ends the stream.
@@ -83,7 +82,7 @@ pub(crate) enum Channel {
 
 impl Channel {
     /// Writes a frame to the same stream of this process. A server's message is returned as the failure of `action`.
-    pub(crate) fn print(self, bytes: &[u8], action: &'static str) -> Result<(), Error> {
+    pub fn print(self, bytes: &[u8], action: &'static str) -> Result<(), Error> {
         match self {
             Self::Stdout => print_bytes(bytes),
             Self::Stderr => print_error_bytes(bytes),
@@ -95,29 +94,29 @@ impl Channel {
 /// Splits a multiplexed stream into frames. A frame is one channel byte, three zero bytes, a big-endian 32-bit length,
 /// and the data.
 #[derive(Debug, Default)]
-pub(crate) struct Frames {
+pub struct Frames {
     buffer: BytesMut,
 }
 
 impl Frames {
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
+    pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
     /// Call at the end of the stream. Fails if a part of a frame remains.
-    pub(crate) fn finish(&self) -> Result<(), FrameError> {
+    pub fn finish(&self) -> Result<(), FrameError> {
         if self.buffer.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
     }
 
-    /// Like [`Self::next`], and appends the complete frames of the same output channel that follow, to save writes.
-    pub(crate) fn next_joined(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
+    /// Like [`Self::next_frame`], and appends the complete frames of the same output channel that follow, to save writes.
+    pub fn next_joined(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
         let Some(&first_byte) = self.buffer.first() else { return Ok(None) };
-        let Some((channel, first)) = self.next()? else { return Ok(None) };
+        let Some((channel, first)) = self.next_frame()? else { return Ok(None) };
         let mut joined = first.to_vec();
         // An invalid frame stays in the buffer, and the next call reports it.
         while channel != Channel::System
             && self.buffer.first() == Some(&first_byte)
-            && let Ok(Some((_, more))) = self.next()
+            && let Ok(Some((_, more))) = self.next_frame()
         {
             joined.extend_from_slice(&more);
         }
@@ -125,7 +124,7 @@ impl Frames {
     }
 
     /// Returns the next frame, or `None` if it has not arrived completely.
-    pub(crate) fn next(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
+    pub fn next_frame(&mut self) -> Result<Option<(Channel, Bytes)>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<HEADER>() else { return Ok(None) };
         let channel = match header[0] {
             0 | 1 => Channel::Stdout,
@@ -161,7 +160,7 @@ mod tests {
             for part in [&bytes[..split], &bytes[split..]] {
                 frames.push(part);
                 assert_eq!(frames.finish().is_ok(), part.is_empty());
-                while let Some(frame) = frames.next().unwrap() {
+                while let Some(frame) = frames.next_frame().unwrap() {
                     seen.push(frame);
                 }
             }
@@ -188,9 +187,9 @@ mod tests {
     fn rejects_invalid_frames() {
         let mut frames = Frames::default();
         frames.push(b"HTTP/1.1");
-        assert_eq!(frames.next().unwrap_err().to_string(), "unknown channel 72 in a multiplexed stream");
+        assert_eq!(frames.next_frame().unwrap_err().to_string(), "unknown channel 72 in a multiplexed stream");
         let mut frames = Frames::default();
         frames.push(b"\x01\0\0\0\xff\xff\xff\xff");
-        assert!(matches!(frames.next(), Err(FrameError::TooLong(0xffff_ffff))));
+        assert!(matches!(frames.next_frame(), Err(FrameError::TooLong(0xffff_ffff))));
     }
 }

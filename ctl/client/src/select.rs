@@ -7,63 +7,50 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
+use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 use shoal_console::error::{AddressOrigin, Error, HostError};
 use shoal_console::streams::note;
 
-use super::config::{ConfigDir, is_missing};
-use super::endpoint::Endpoint;
-use super::host::{DEFAULT_SOCKET, Host};
-use super::managers::Managers;
-use super::tls::{TlsSettings, identity_in};
+use crate::config::{ConfigDir, is_missing};
+use crate::dialer::Dialer;
+use crate::endpoint::Endpoint;
+use crate::host::{DEFAULT_SOCKET, Host};
+use crate::managers::Managers;
+use crate::tls::{TlsSettings, identity_in};
 
-#[derive(Args, Debug)]
-pub(crate) struct ConnectionFlags {
-    /// Location of client config files [default: DOCKER_CONFIG, then ~/.docker]
-    #[arg(long, value_name = "string")]
-    config: Option<PathBuf>,
-    /// Docker context to use; overrides SHOAL_HOST, DOCKER_HOST, DOCKER_CONTEXT and "docker context use"
-    #[arg(short, long, value_name = "string")]
-    context: Option<String>,
-    /// Daemon to connect to (unix://, tcp:// or ssh://) [default: SHOAL_HOST, then DOCKER_HOST, then the current
-    /// context, then unix:///var/run/shoal.sock]
-    #[arg(short = 'H', long, value_name = "string")]
-    host: Option<String>,
-    #[command(flatten)]
-    tls_flags: TlsFlags,
+/// The global flags that select a daemon. The environment supplies what they leave open.
+#[derive(Debug)]
+pub struct Selection {
+    /// The directory of Docker's client configuration.
+    pub config: Option<PathBuf>,
+    pub context: Option<String>,
+    pub host: Option<String>,
+    pub tls: TlsSelection,
 }
 
-#[derive(Args, Debug, Default, PartialEq)]
-struct TlsFlags {
-    /// Use TLS; implied by --tlsverify [default: true if DOCKER_TLS is set]
-    #[arg(long)]
-    tls: Option<bool>,
-    /// Trust certs signed only by this CA [default: ca.pem in DOCKER_CERT_PATH or ~/.docker]
-    #[arg(long, value_name = "string")]
-    tlscacert: Option<PathBuf>,
-    /// Path to TLS certificate file [default: cert.pem in DOCKER_CERT_PATH or ~/.docker]
-    #[arg(long, value_name = "string")]
-    tlscert: Option<PathBuf>,
-    /// Path to TLS key file [default: key.pem in DOCKER_CERT_PATH or ~/.docker]
-    #[arg(long, value_name = "string")]
-    tlskey: Option<PathBuf>,
-    /// Use TLS and verify the remote [default: true if DOCKER_TLS_VERIFY is set]
-    #[arg(long)]
-    tlsverify: Option<bool>,
+/// Docker's five TLS flags.
+#[derive(Debug, Default, PartialEq)]
+pub struct TlsSelection {
+    pub is_enabled: Option<bool>,
+    pub verifies: Option<bool>,
+    pub ca: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
+    pub key: Option<PathBuf>,
 }
 
-impl ConnectionFlags {
-    pub(crate) fn config_dir(&self) -> ConfigDir {
+impl Selection {
+    /// Returns the directory of Docker's client configuration.
+    pub fn config_dir(&self) -> ConfigDir {
         ConfigDir(self.config.clone().unwrap_or_else(default_config_dir))
     }
 
     /// Selects the daemon and loads its TLS files. Does not connect.
-    pub(crate) fn endpoint(&self) -> Result<Endpoint, Error> {
+    pub fn endpoint(&self) -> Result<Endpoint, Error> {
         self.endpoint_with(|_| ())
     }
 
     /// Like [`Self::endpoint`], without the client's certificate, which may have expired. Also returns the paths of that and its key.
-    pub(crate) fn anonymous_endpoint(&self) -> Result<(Endpoint, [PathBuf; 2]), Error> {
+    pub fn anonymous_endpoint(&self) -> Result<(Endpoint, [PathBuf; 2]), Error> {
         let mut paths = None;
         let endpoint = self.endpoint_with(|tls| {
             let beside_ca = |ca: &PathBuf| ["cert.pem", "key.pem"].map(|name| ca.with_file_name(name));
@@ -88,7 +75,7 @@ impl ConnectionFlags {
             Some((name, selected_by)) if name != DEFAULT_CONTEXT => {
                 let context = config.context(&name)?;
                 let context = context.ok_or_else(|| Error::NoContext { name: name.clone(), selected_by })?;
-                if self.tls_flags != TlsFlags::default() {
+                if self.tls != TlsSelection::default() {
                     return Err(usage_error(
                         format!("conflicting options: TLS flags do not apply to context {name:?}"),
                         "a context has its own TLS settings: remove the flags, or name the daemon with --host",
@@ -104,9 +91,9 @@ impl ConnectionFlags {
                 (AddressOrigin::Context { name, selected_by }, context.host, uses_tls.then_some(tls))
             }
             _ => {
-                let tls = self.tls_flags.settings()?;
+                let tls = self.tls.settings()?;
                 let (origin, address) = self.given_address().unwrap_or_else(|| {
-                    let tls_by_flag = tls.is_some() && self.tls_flags != TlsFlags::default();
+                    let tls_by_flag = tls.is_some() && self.tls != TlsSelection::default();
                     (
                         AddressOrigin::Default,
                         if tls_by_flag { "tcp://localhost:2376" } else { local_socket() }.to_owned(),
@@ -123,7 +110,10 @@ impl ConnectionFlags {
             }
             _ => None,
         };
-        Ok(Endpoint { host, origin, tls, managers, swarm, shell: None, config })
+        let has_other_managers = swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
+        let ssh_timeout = if has_other_managers { MANAGER_TIMEOUT } else { CONNECT_TIMEOUT };
+        let dialer = Dialer { origin, tls, shell: None, ssh_timeout };
+        Ok(Endpoint { host, dialer, managers, swarm, config })
     }
 
     /// Returns the name of the selected context, and the setting that selected it.
@@ -178,31 +168,31 @@ fn server_name(_socket: &str) -> Option<String> {
     None
 }
 
-impl TlsFlags {
+impl TlsSelection {
     /// Returns `None` if TLS is off. As in `docker`, even `--tlsverify=false` turns TLS on.
     fn settings(&self) -> Result<Option<TlsSettings>, Error> {
-        let verify = self.tlsverify.unwrap_or_else(|| variable("DOCKER_TLS_VERIFY").is_some());
+        let verify = self.verifies.unwrap_or_else(|| variable("DOCKER_TLS_VERIFY").is_some());
         let enabled =
-            verify || self.tlsverify.is_some() || self.tls.unwrap_or_else(|| variable("DOCKER_TLS").is_some());
-        let has_identity = self.tlscert.is_some() || self.tlskey.is_some();
+            verify || self.verifies.is_some() || self.is_enabled.unwrap_or_else(|| variable("DOCKER_TLS").is_some());
+        let has_identity = self.certificate.is_some() || self.key.is_some();
         if !enabled {
-            if has_identity || self.tlscacert.is_some() {
+            if has_identity || self.ca.is_some() {
                 return Err(usage_error("--tlscacert, --tlscert and --tlskey require TLS", "add --tlsverify"));
             }
             return Ok(None);
         }
-        if !verify && self.tlscacert.is_some() {
+        if !verify && self.ca.is_some() {
             note("WARNING: --tlscacert has no effect without --tlsverify; the daemon's certificate is not verified");
         }
         // `docker` does not look in the directory given with --config either.
         let dir = variable("DOCKER_CERT_PATH").map_or_else(default_config_dir, PathBuf::from);
         let file = |flag: &Option<PathBuf>, name: &str| flag.clone().unwrap_or_else(|| dir.join(name));
         let identity = if has_identity {
-            Some((file(&self.tlscert, "cert.pem"), file(&self.tlskey, "key.pem")))
+            Some((file(&self.certificate, "cert.pem"), file(&self.key, "key.pem")))
         } else {
             identity_in(&dir)
         };
-        Ok(Some(TlsSettings { verify, ca: Some(file(&self.tlscacert, "ca.pem")), identity }))
+        Ok(Some(TlsSettings { verify, ca: Some(file(&self.ca, "ca.pem")), identity }))
     }
 }
 

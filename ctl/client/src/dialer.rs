@@ -1,8 +1,10 @@
-//! Opens byte streams to the selected daemon. Every kind of stream supports half-close, which `exec` needs.
+//! Opens byte streams to an address. Every kind of stream supports half-close, which `exec` needs.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::limits::CONNECT_TIMEOUT;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use shoal_console::error::{AddressOrigin, Error, reason};
@@ -10,66 +12,27 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use super::config::{ConfigDir, SwarmContext};
-use super::host::{Host, SshHost};
-use super::managers::Managers;
-use super::ssh::{RootShell, SshStream};
-use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
-
-/// A daemon and the settings for talking to it.
-#[derive(Clone, Debug)]
-pub(crate) struct Endpoint {
-    pub(super) host: Host,
-    pub(super) origin: AddressOrigin,
-    /// Set only for a TCP address.
-    pub(super) tls: Option<Arc<ClientConfig>>,
-    /// Set only for a context that verifies the daemon with its own CA.
-    pub(super) managers: Option<Arc<Managers>>,
-    /// Set only for a context that `swarm create` has made.
-    pub(super) swarm: Option<Arc<SwarmContext>>,
-    /// Set only for the daemon of a host to which the command has already logged in.
-    pub(super) shell: Option<Arc<RootShell>>,
-    pub(crate) config: ConfigDir,
-}
+use crate::host::Host;
+use crate::ssh::{RootShell, SshStream};
 
 /// A connection over any transport.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-impl Endpoint {
-    /// Returns the daemon on the shell's host.
-    pub(crate) fn through(shell: RootShell, config: ConfigDir) -> Self {
-        let host = Host::Ssh(shell.host.clone());
-        let shell = Some(Arc::new(shell));
-        Self { host, origin: AddressOrigin::Flag, tls: None, managers: None, swarm: None, shell, config }
-    }
+/// The settings that are the same for all managers of a context.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialer {
+    pub(crate) origin: AddressOrigin,
+    /// Set only for a TCP address.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// Set only for the daemon of a host to which the command has already logged in.
+    pub(crate) shell: Option<Arc<RootShell>>,
+    pub(crate) ssh_timeout: Duration,
+}
 
-    pub(crate) fn ssh_host(&self) -> Option<&SshHost> {
-        if let Host::Ssh(host) = &self.host { Some(host) } else { None }
-    }
-
-    pub(crate) fn swarm_context(&self) -> Option<&SwarmContext> {
-        self.swarm.as_deref()
-    }
-
-    pub(crate) fn is_unix_socket(&self) -> bool {
-        matches!(self.host, Host::Unix(_))
-    }
-
-    /// Returns the daemon's address, such as `unix:///var/run/shoal.sock`.
-    pub(crate) fn address(&self) -> String {
-        self.host.to_string()
-    }
-
-    pub(crate) async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
-        match &self.managers {
-            Some(managers) => managers.dial(self).await,
-            None => self.dial_host(&self.host).await,
-        }
-    }
-
-    pub(super) async fn dial_host(&self, host: &Host) -> Result<Box<dyn Stream>, Error> {
+impl Dialer {
+    pub(crate) async fn dial(&self, host: &Host) -> Result<Box<dyn Stream>, Error> {
         let connect_error = |source| Error::Connect { host: host.to_string(), origin: self.origin.clone(), source };
         match host {
             Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(connect_error)?)),
@@ -84,10 +47,9 @@ impl Endpoint {
                 Ok(Box::new(result.map_err(|error| self.handshake_error(host, &error))?))
             }
             Host::Ssh(host) => {
-                let has_others = self.swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
                 let stream = match &self.shell {
                     Some(shell) => shell.dial().await,
-                    None => SshStream::open(host, if has_others { MANAGER_TIMEOUT } else { CONNECT_TIMEOUT }),
+                    None => SshStream::open(host, self.ssh_timeout),
                 };
                 Ok(Box::new(stream.map_err(|source| Error::SshProgram { source })?))
             }
@@ -95,7 +57,7 @@ impl Endpoint {
     }
 
     /// Describes a connection that was opened but failed before the first response.
-    pub(super) fn handshake_error(&self, host: &Host, error: &(dyn std::error::Error + 'static)) -> Error {
+    pub(crate) fn handshake_error(&self, host: &Host, error: &(dyn std::error::Error + 'static)) -> Error {
         let hint = match (host, &self.tls) {
             (Host::Ssh(_), _) => {
                 "check that ssh can log in, and that the remote host has shoal on its PATH and runs shoald"
@@ -116,7 +78,7 @@ impl Endpoint {
 }
 
 /// Reads from a hijacked connection. As in `docker`, a TLS peer that closes without `close_notify` ends the stream.
-pub(crate) async fn read_hijacked(stream: &mut (impl AsyncRead + Unpin), buffer: &mut [u8]) -> io::Result<usize> {
+pub async fn read_hijacked(stream: &mut (impl AsyncRead + Unpin), buffer: &mut [u8]) -> io::Result<usize> {
     match stream.read(buffer).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
         result => result,

@@ -7,7 +7,7 @@ use shoal_console::error::HostError;
 
 /// The address of a daemon's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub enum Host {
     Unix(PathBuf),
     /// Host name or address, and port.
     Tcp(String, u16),
@@ -16,16 +16,16 @@ pub(crate) enum Host {
 
 /// `ssh://[user@]name[:port][/socket]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SshHost {
-    pub(crate) user: Option<String>,
-    pub(crate) name: String,
-    pub(crate) port: Option<u16>,
-    pub(crate) socket: Option<String>,
+pub struct SshHost {
+    pub user: Option<String>,
+    pub name: String,
+    pub port: Option<u16>,
+    pub socket: Option<String>,
 }
 
 impl Host {
     /// Parses an address. As in `docker` and `dockerd`, the default TCP port is the same with and without TLS.
-    pub(crate) fn parse(text: &str) -> Result<Self, HostError> {
+    pub fn parse(text: &str) -> Result<Self, HostError> {
         let (scheme, rest) = match text.split_once("://") {
             Some(pair) => pair,
             None if text.starts_with('/') => ("unix", text),
@@ -45,7 +45,7 @@ impl Host {
     }
 
     /// Returns the `Host` header for requests. A socket has no host name, so any value works.
-    pub(crate) fn header(&self) -> String {
+    pub fn header(&self) -> String {
         match self {
             Self::Unix(_) | Self::Ssh(_) => "shoal".into(),
             Self::Tcp(address, port) => authority(address, Some(*port)),
@@ -54,7 +54,7 @@ impl Host {
 }
 
 impl SshHost {
-    pub(crate) fn parse(text: &str) -> Result<Self, HostError> {
+    pub fn parse(text: &str) -> Result<Self, HostError> {
         let (login, path) = text.split_at(text.find('/').unwrap_or(text.len()));
         let (user, address) = login.rsplit_once('@').map_or((None, login), |(user, address)| (Some(user), address));
         if user.is_some_and(|user| user.contains(':')) {
@@ -124,7 +124,7 @@ fn authority(address: &str, port: Option<u16>) -> String {
 }
 
 /// Where `shoald` listens by default.
-pub(crate) const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
+pub const DEFAULT_SOCKET: &str = "/var/run/shoal.sock";
 /// Docker's port for its API without TLS.
 const TCP_PORT: u16 = 2375;
 

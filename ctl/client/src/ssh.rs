@@ -3,27 +3,26 @@
 //!
 //! Nothing in an address can become an option of `ssh` or a command of the remote shell.
 
-use std::fmt;
-use std::io;
 use std::pin::Pin;
 use std::process::Stdio;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use std::{fmt, io};
 
+use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
-use super::host::{DEFAULT_SOCKET, SshHost};
-use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
+use crate::host::{DEFAULT_SOCKET, SshHost};
 
 /// The commands with which a script on a host reaches its two daemons.
-pub(crate) const SHOAL: &str = "shoal --host unix:///var/run/shoal.sock";
-pub(crate) const DOCKER: &str = "docker --host unix:///var/run/docker.sock";
+pub const SHOAL: &str = "shoal --host unix:///var/run/shoal.sock";
+pub const DOCKER: &str = "docker --host unix:///var/run/docker.sock";
 
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
-pub(crate) struct SshStream {
+pub struct SshStream {
     /// `None` after a shutdown.
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
@@ -32,7 +31,7 @@ pub(crate) struct SshStream {
 }
 
 impl SshStream {
-    pub(super) fn open(host: &SshHost, timeout: Duration) -> io::Result<Self> {
+    pub(crate) fn open(host: &SshHost, timeout: Duration) -> io::Result<Self> {
         // A host without `shoal` can relay with `docker`, which must then use shoald's socket instead of its own default.
         let script = format!(
             "if command -v shoal >/dev/null; then exec shoal ${{1:+--host \"$1\"}} system dial-stdio; \
@@ -44,7 +43,7 @@ impl SshStream {
     }
 
     /// `subject` is what has failed if the exit code is not 0.
-    pub(crate) fn spawn(mut command: Command, subject: &'static str) -> io::Result<Self> {
+    pub fn spawn(mut command: Command, subject: &'static str) -> io::Result<Self> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
         let (stdout, stderr) = child.stdout.take().zip(child.stderr.take()).ok_or(io::ErrorKind::BrokenPipe)?;
@@ -54,7 +53,7 @@ impl SshStream {
 }
 
 /// Returns the `ssh` that has the host's login shell run `remote`.
-pub(crate) fn command(host: &SshHost, options: &[&str], remote: &str) -> Command {
+pub fn command(host: &SshHost, options: &[&str], remote: &str) -> Command {
     let mut command = Command::new("ssh");
     command.args(options).arg("-T");
     if let Some(user) = &host.user {
@@ -68,25 +67,26 @@ pub(crate) fn command(host: &SshHost, options: &[&str], remote: &str) -> Command
 }
 
 /// Runs scripts as root, through a control master that has logged in to the host.
-#[derive(Clone)]
-pub(crate) struct RootShell {
-    pub(crate) host: SshHost,
+#[derive(Clone, Debug)]
+pub struct RootShell {
+    pub host: SshHost,
     /// The path of the master's socket.
-    pub(crate) control: String,
-    pub(crate) sudo: Sudo,
+    pub control: String,
+    pub sudo: Sudo,
     /// The client that relays API connections: [`SHOAL`] or [`DOCKER`].
-    pub(crate) relay: &'static str,
+    pub relay: &'static str,
 }
 
+/// How the user becomes root. Its `Debug` output hides the password.
 #[derive(Clone)]
-pub(crate) enum Sudo {
+pub enum Sudo {
     NotNeeded,
     WithoutPassword,
     Password(String),
 }
 
 impl RootShell {
-    pub(crate) async fn open(&self, script: &str) -> io::Result<SshStream> {
+    pub async fn open(&self, script: &str) -> io::Result<SshStream> {
         let sudo = match self.sudo {
             Sudo::NotNeeded => "",
             Sudo::WithoutPassword => "sudo -n ",
@@ -105,19 +105,29 @@ impl RootShell {
         Ok(stream)
     }
 
-    pub(super) async fn dial(&self) -> io::Result<SshStream> {
+    pub(crate) async fn dial(&self) -> io::Result<SshStream> {
         self.open(&format!("exec {} system dial-stdio", self.relay)).await
     }
 }
 
-impl fmt::Debug for RootShell {
+impl fmt::Debug for Sudo {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("RootShell").field("host", &self.host).finish_non_exhaustive()
+        out.write_str(match self {
+            Self::NotNeeded => "NotNeeded",
+            Self::WithoutPassword => "WithoutPassword",
+            Self::Password(_) => "Password",
+        })
+    }
+}
+
+impl fmt::Debug for SshStream {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("SshStream").finish_non_exhaustive()
     }
 }
 
 /// Quotes a word for the remote login shell. Backslashes go outside the quotes because fish interprets them inside.
-pub(crate) fn quote(word: &str) -> String {
+pub fn quote(word: &str) -> String {
     let quoted = |character| match character {
         '\'' | '\\' => format!("'\\{character}'"),
         _ => String::from(character),

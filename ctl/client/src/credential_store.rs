@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use shoal_api::types::AuthConfig;
 use shoal_console::error::Error;
 
-use super::config::ConfigDir;
-use super::registry_auth::{Config, HELPER_PREFIX, TOKEN_USERNAME, is_installed, key_for_server, run_helper};
+use crate::config::ConfigDir;
+use crate::registry_auth::{Config, HELPER_PREFIX, TOKEN_USERNAME, is_installed, key_for_server, run_helper};
 
 /// Saves credentials under their server address. Returns the file's path if no helper keeps them.
-pub(crate) fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<PathBuf>, Error> {
+pub fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Option<PathBuf>, Error> {
     let AuthConfig { username, password, identity_token, server_address: registry, .. } = credentials;
     let config = directory.settings::<Config>()?;
     let helper = config.helper(registry, is_installed);
@@ -42,7 +42,7 @@ pub(crate) fn save(directory: &ConfigDir, credentials: &AuthConfig) -> Result<Op
 }
 
 /// Erases a registry's credentials from its helper and from the file. Returns whether there were any.
-pub(crate) fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
+pub fn erase(directory: &ConfigDir, registry: &str) -> Result<bool, Error> {
     let config = directory.settings::<Config>()?;
     let is_match = |key: &String| key_for_server(key) == registry;
     let in_file = config.auths.iter().flatten().any(|(key, _)| is_match(key));

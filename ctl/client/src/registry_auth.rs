@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -16,21 +17,20 @@ use shoal_console::input::read_bounded;
 use shoal_console::streams::note;
 use shoal_syntax::reference::Parts;
 
-use super::client::Client;
-use crate::limits::CLIENT_FILE_BYTES_MAX;
+use crate::client::Client;
 
 /// Returns the header value for an image. The credentials are empty if there are none for its registry.
-pub(crate) fn for_image(client: &Client, image: &str) -> Result<String, Error> {
+pub fn for_image(client: &Client, image: &str) -> Result<String, Error> {
     Ok(for_registry(client, registry_of(image))?.to_header())
 }
 
 /// Returns the credentials for a registry's key, which are empty if there are none.
-pub(crate) fn for_registry(client: &Client, registry: &str) -> Result<AuthConfig, Error> {
+pub fn for_registry(client: &Client, registry: &str) -> Result<AuthConfig, Error> {
     Ok(find(&client.endpoint().config.settings()?, registry))
 }
 
 /// Returns the credentials of every registry that `config.json` names. A build can pull from any of them.
-pub(crate) fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
+pub fn all(client: &Client) -> Result<BTreeMap<String, AuthConfig>, Error> {
     let config = client.endpoint().config.settings::<Config>()?;
     let keys = config.auths.iter().flat_map(BTreeMap::keys).chain(config.cred_helpers.iter().flat_map(BTreeMap::keys));
     let registries: BTreeSet<&str> = keys.map(|key| key_for_server(key)).collect();
@@ -52,12 +52,12 @@ fn find(config: &Config, registry: &str) -> AuthConfig {
 }
 
 /// Returns the name under which a login stores the credentials for an image's registry.
-pub(crate) fn registry_of(image: &str) -> &str {
+pub fn registry_of(image: &str) -> &str {
     Parts::split(image).registry.map_or(DOCKER_HUB, key_of)
 }
 
 /// Returns the key for a registry's host or URL. An empty one means Docker Hub.
-pub(crate) fn key_for_server(server: &str) -> &str {
+pub fn key_for_server(server: &str) -> &str {
     if server.is_empty() { DOCKER_HUB } else { key_of(host_of(server)) }
 }
 
@@ -67,15 +67,15 @@ fn key_of(host: &str) -> &str {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Config {
-    pub(super) auths: Option<BTreeMap<String, AuthConfig>>,
+pub(crate) struct Config {
+    pub(crate) auths: Option<BTreeMap<String, AuthConfig>>,
     creds_store: Option<String>,
-    pub(super) cred_helpers: Option<BTreeMap<String, String>>,
+    pub(crate) cred_helpers: Option<BTreeMap<String, String>>,
 }
 
 impl Config {
     /// Returns the name of the helper that holds a registry's credentials, or `None` if they are in the file.
-    pub(super) fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
+    pub(crate) fn helper(&self, registry: &str, is_installed: impl Fn(&str) -> bool) -> Option<&str> {
         let store = self.creds_store.as_deref().unwrap_or_default();
         let has_helpers = self.cred_helpers.as_ref().is_some_and(|helpers| !helpers.is_empty());
         if store.is_empty() && !has_helpers && self.auths.as_ref().is_none_or(BTreeMap::is_empty) {
@@ -120,12 +120,12 @@ fn host_of(key: &str) -> &str {
     rest.split_once('/').map_or(rest, |(host, _)| host)
 }
 
-pub(super) fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|it| it.join(program).is_file()))
 }
 
 /// Runs a helper and returns its output, or `None` if it has no credentials. A helper that fails prints the reason.
-pub(super) fn run_helper(command: &mut Command, request: &str) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn run_helper(command: &mut Command, request: &str) -> io::Result<Option<Vec<u8>>> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     if let Some(mut input) = child.stdin.take() {
         // If the helper exits without reading, its status and output say why.
@@ -162,16 +162,16 @@ fn from_helper(command: &mut Command, registry: &str) -> io::Result<AuthConfig> 
 }
 
 /// The header that carries credentials.
-pub(crate) const HEADER: &str = "x-registry-auth";
+pub const HEADER: &str = "x-registry-auth";
 
 /// Docker Hub's key in `config.json` and in credential helpers.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
-pub(super) const HELPER_PREFIX: &str = "docker-credential-";
+pub(crate) const HELPER_PREFIX: &str = "docker-credential-";
 /// A helper's output when it has no credentials for the registry.
 const NOT_FOUND: &str = "credentials not found in native keychain";
 /// The user name with which a helper marks its secret as an identity token.
-pub(super) const TOKEN_USERNAME: &str = "<token>";
+pub(crate) const TOKEN_USERNAME: &str = "<token>";
 
 #[cfg(test)]
 mod tests {

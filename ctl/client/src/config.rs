@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
+use crate::limits::CLIENT_FILE_BYTES_MAX;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -17,29 +18,28 @@ use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_fs::{AtomicFile, Durability};
 
-use super::host::Host;
-use crate::limits::CLIENT_FILE_BYTES_MAX;
+use crate::host::Host;
 
 /// The configuration directory, such as `~/.docker`. It need not exist.
 #[derive(Clone, Debug)]
-pub(crate) struct ConfigDir(pub(super) PathBuf);
+pub struct ConfigDir(pub(crate) PathBuf);
 
 /// The Docker endpoint of a context.
 #[derive(Debug, Deserialize)]
-pub(super) struct Context {
+pub(crate) struct Context {
     #[serde(rename = "Host")]
-    pub(super) host: String,
+    pub(crate) host: String,
     #[serde(rename = "SkipTLSVerify", default)]
-    pub(super) skip_tls_verify: bool,
+    pub(crate) skip_tls_verify: bool,
     /// Holds `ca.pem`, `cert.pem` and `key.pem`, if the context has them.
     #[serde(skip)]
-    pub(super) tls_dir: PathBuf,
+    pub(crate) tls_dir: PathBuf,
     /// The addresses of the swarm's managers, if the context is a user's.
     #[serde(skip)]
-    pub(super) managers: Vec<String>,
+    pub(crate) managers: Vec<String>,
     /// Holds a newer list of them. `docker context rm` removes it with the context.
     #[serde(skip)]
-    pub(super) managers_file: PathBuf,
+    pub(crate) managers_file: PathBuf,
     /// The swarm's ID, if `swarm create` has made the context.
     #[serde(skip)]
     swarm: Option<String>,
@@ -47,17 +47,17 @@ pub(super) struct Context {
 
 /// A context that reaches a swarm's managers over SSH.
 #[derive(Clone, Debug)]
-pub(crate) struct SwarmContext {
-    pub(crate) name: String,
+pub struct SwarmContext {
+    pub name: String,
     /// The swarm's ID.
-    pub(crate) swarm: String,
+    pub swarm: String,
     /// The first is the context's own address, and the only one that `docker` uses.
-    pub(crate) managers: Vec<Host>,
+    pub managers: Vec<Host>,
 }
 
 impl Context {
     /// Returns `None` unless `swarm create` has made the context, and nobody has pointed it elsewhere since.
-    pub(super) fn of_swarm(&self, name: &str) -> Option<SwarmContext> {
+    pub(crate) fn of_swarm(&self, name: &str) -> Option<SwarmContext> {
         if self.managers.first() != Some(&self.host) {
             return None;
         }
@@ -68,17 +68,17 @@ impl Context {
 
 impl ConfigDir {
     /// Returns the directory of the backups that `swarm upgrade` makes.
-    pub(crate) fn backups(&self) -> PathBuf {
+    pub fn backups(&self) -> PathBuf {
         self.0.join("shoal-backups")
     }
 
     /// Parses the part of `config.json` that `T` describes.
-    pub(super) fn settings<T: DeserializeOwned + Default>(&self) -> Result<T, Error> {
+    pub(crate) fn settings<T: DeserializeOwned + Default>(&self) -> Result<T, Error> {
         Ok(read_json(&self.0.join("config.json"))?.unwrap_or_default())
     }
 
     /// Changes `config.json` atomically and makes it readable only by its owner. Returns its path.
-    pub(super) fn update(&self, change: impl FnOnce(&mut Map<String, Value>)) -> Result<PathBuf, Error> {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Map<String, Value>)) -> Result<PathBuf, Error> {
         let path = self.0.join("config.json");
         let failed = |source| Error::WriteFile { path: path.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed)?;
@@ -92,7 +92,7 @@ impl ConfigDir {
     }
 
     /// Returns the context that `docker context use` selected.
-    pub(super) fn current_context(&self) -> Result<Option<String>, Error> {
+    pub(crate) fn current_context(&self) -> Result<Option<String>, Error> {
         #[derive(Default, Deserialize)]
         struct Settings {
             #[serde(rename = "currentContext")]
@@ -102,7 +102,7 @@ impl ConfigDir {
     }
 
     /// Loads a context. Returns `None` if it does not exist or has no Docker endpoint.
-    pub(super) fn context(&self, name: &str) -> Result<Option<Context>, Error> {
+    pub(crate) fn context(&self, name: &str) -> Result<Option<Context>, Error> {
         #[derive(Deserialize)]
         struct Metadata {
             #[serde(rename = "Endpoints")]
@@ -128,15 +128,15 @@ impl ConfigDir {
         self.0.join("contexts").join(store).join(shoal_syntax::hex::encode(Sha256::digest(name)))
     }
 
-    pub(crate) fn has_context(&self, name: &str) -> bool {
+    pub fn has_context(&self, name: &str) -> bool {
         !is_missing(&self.context_directory("meta", name).join("meta.json"))
     }
 
-    pub(crate) fn swarm_context(&self, name: &str) -> Result<Option<SwarmContext>, Error> {
+    pub fn swarm_context(&self, name: &str) -> Result<Option<SwarmContext>, Error> {
         Ok(self.context(name)?.and_then(|context| context.of_swarm(name)))
     }
 
-    pub(crate) fn save_swarm_context(&self, context: &SwarmContext) -> Result<(), Error> {
+    pub fn save_swarm_context(&self, context: &SwarmContext) -> Result<(), Error> {
         let managers: Vec<String> = context.managers.iter().map(Host::to_string).collect();
         let meta = json!({
             "Name": context.name,
@@ -150,7 +150,7 @@ impl ConfigDir {
     }
 
     /// Makes this the current context, like `docker context use`.
-    pub(crate) fn select_context(&self, name: &str) -> Result<(), Error> {
+    pub fn select_context(&self, name: &str) -> Result<(), Error> {
         if self.current_context()?.as_deref() != Some(name) {
             self.update(|settings| drop(settings.insert("currentContext".to_owned(), name.into())))?;
         }
@@ -159,7 +159,7 @@ impl ConfigDir {
 }
 
 /// Replaces a file, or the target of a symlink. It keeps its owner, who may have run the command with sudo.
-pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let temporary = target.with_added_extension("new");
     let mut file = AtomicFile::create(&temporary, &target, 0o600)?;
@@ -185,6 +185,6 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
 }
 
 /// Whether the file certainly does not exist. A file in an unreadable directory does not count as missing.
-pub(super) fn is_missing(path: &Path) -> bool {
+pub(crate) fn is_missing(path: &Path) -> bool {
     path.metadata().is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
 }

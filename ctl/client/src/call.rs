@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use crate::limits::RESPONSE_BYTES_MAX;
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, Limited};
@@ -17,19 +18,15 @@ use shoal_api::types::{ErrorResponse, decode};
 use shoal_console::error::{Error, daemon_text};
 use shoal_syntax::reason::ErrorCode;
 
-use super::client::{Client, Connection};
-use crate::limits::RESPONSE_BYTES_MAX;
-
-/// A request body: bytes in memory, or a streamed file.
-pub(crate) type RequestBody = BoxBody<Bytes, std::io::Error>;
+use crate::connections::{Connection, Connections, RequestBody};
 
 /// The `filters` parameter of a list request: the accepted values for each key.
-pub(crate) type Filters = BTreeMap<String, BTreeMap<String, bool>>;
+pub type Filters = BTreeMap<String, BTreeMap<String, bool>>;
 
 /// A request that is being built.
 #[derive(Debug)]
-pub(crate) struct Call<'a> {
-    client: &'a Client,
+pub struct Call<'a> {
+    connections: &'a Connections,
     method: Method,
     target: String,
     action: &'static str,
@@ -39,25 +36,25 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn unversioned(client: &'a Client, method: Method, path: &str, action: &'static str) -> Self {
+    pub(crate) fn unversioned(connections: &'a Connections, method: Method, path: &str, action: &'static str) -> Self {
         let target = escaped(path, b"/:@");
-        Self { client, method, target, action, headers: Vec::new(), body: Ok(None), json: false }
+        Self { connections, method, target, action, headers: Vec::new(), body: Ok(None), json: false }
     }
 
     /// Adds a query parameter.
-    pub(crate) fn query(mut self, key: &str, value: impl AsRef<str>) -> Self {
+    pub fn query(mut self, key: &str, value: impl AsRef<str>) -> Self {
         let separator = if self.target.contains('?') { '&' } else { '?' };
         let _infallible = write!(self.target, "{separator}{key}={}", escaped(value.as_ref(), b""));
         self
     }
 
     /// Adds a query parameter if it has a value.
-    pub(crate) fn query_if(self, key: &str, value: Option<impl AsRef<str>>) -> Self {
+    pub fn query_if(self, key: &str, value: Option<impl AsRef<str>>) -> Self {
         value.into_iter().fold(self, |call, value| call.query(key, value))
     }
 
     /// Adds filters, unless there are none.
-    pub(crate) fn filters(self, filters: &Filters) -> Self {
+    pub fn filters(self, filters: &Filters) -> Self {
         if filters.is_empty() {
             return self;
         }
@@ -65,13 +62,13 @@ impl<'a> Call<'a> {
         self.query("filters", text)
     }
 
-    pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
     /// Sends `body` as JSON.
-    pub(crate) fn json(mut self, body: &impl Serialize) -> Self {
+    pub fn json(mut self, body: &impl Serialize) -> Self {
         self.body = serde_json::to_vec(body)
             .map(|bytes| Some(Full::new(Bytes::from(bytes)).map_err(|never| match never {}).boxed()));
         self.json = true;
@@ -79,20 +76,20 @@ impl<'a> Call<'a> {
     }
 
     /// Streams `body` as the request body.
-    pub(crate) fn stream(mut self, body: RequestBody) -> Self {
+    pub fn stream(mut self, body: RequestBody) -> Self {
         self.body = Ok(Some(body));
         self
     }
 
     /// Sends the request and decodes the JSON response.
-    pub(crate) async fn fetch<T: DeserializeOwned>(self) -> Result<T, Error> {
+    pub async fn fetch<T: DeserializeOwned>(self) -> Result<T, Error> {
         let action = self.action;
         let bytes = self.buffered().await?.into_body();
         decode(&bytes).map_err(|source| Error::InvalidResponse { action, source: source.into() })
     }
 
     /// Like `fetch`, but returns `None` for an empty body.
-    pub(crate) async fn fetch_if_any<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
+    pub async fn fetch_if_any<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
         let action = self.action;
         let bytes = self.buffered().await?.into_body();
         if bytes.is_empty() {
@@ -102,39 +99,40 @@ impl<'a> Call<'a> {
     }
 
     /// Sends the request and returns the response's body.
-    pub(crate) async fn bytes(self) -> Result<Bytes, Error> {
+    pub async fn bytes(self) -> Result<Bytes, Error> {
         self.buffered().await.map(Response::into_body)
     }
 
     /// Sends the request and checks for success, discarding the body.
-    pub(crate) async fn done(self) -> Result<(), Error> {
+    pub async fn done(self) -> Result<(), Error> {
         self.buffered().await.map(drop)
     }
 
     /// Like `response`, but reads the whole body, which frees the connection for another call.
-    pub(super) async fn buffered(self) -> Result<Response<Bytes>, Error> {
-        let (client, action) = (self.client, self.action);
+    pub(crate) async fn buffered(self) -> Result<Response<Bytes>, Error> {
+        let connections = self.connections;
+        let action = self.action;
         let (response, connection) = self.send().await?;
         let response = read(response, action).await?;
-        client.release(connection).await;
+        connections.release(connection).await;
         if response.status().is_success() { Ok(response) } else { Err(failure(&response, action)) }
     }
 
     /// Sends the request and returns the streaming response. A failure status becomes an error with the server's
     /// message.
-    pub(crate) async fn response(self) -> Result<Response<Incoming>, Error> {
+    pub async fn response(self) -> Result<Response<Incoming>, Error> {
         let action = self.action;
         let (response, _) = self.send().await?;
         if response.status().is_success() { Ok(response) } else { Err(failure(&read(response, action).await?, action)) }
     }
 
     /// Hijacks the connection for raw bytes in both directions. Also returns the response's content type.
-    pub(crate) async fn hijack(self) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
+    pub async fn hijack(self) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
         self.upgrade("tcp").await
     }
 
     /// Like [`Self::hijack`], for any protocol.
-    pub(crate) async fn upgrade(self, protocol: &str) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
+    pub async fn upgrade(self, protocol: &str) -> Result<(Option<String>, TokioIo<Upgraded>), Error> {
         let call = self.header(CONNECTION.as_str(), "Upgrade").header(UPGRADE.as_str(), protocol);
         let action = call.action;
         let (response, _) = call.send().await?;
@@ -153,7 +151,7 @@ impl<'a> Call<'a> {
         let action = self.action;
         let body = self.body.map_err(|source| Error::Encode { action, source })?;
         let mut request = Request::builder().method(&self.method).uri(&self.target);
-        request = request.header(HOST, self.client.endpoint().host.header());
+        request = request.header(HOST, self.connections.endpoint.host.header());
         request = request.header("user-agent", concat!("shoal/", env!("CARGO_PKG_VERSION")));
         if self.json {
             request = request.header(CONTENT_TYPE, "application/json");
@@ -166,12 +164,12 @@ impl<'a> Call<'a> {
         }
         let body = body.unwrap_or_else(|| Full::default().map_err(|never| match never {}).boxed());
         let request = request.body(body).map_err(|source| Error::Request { action, source })?;
-        self.client.send(request, action).await
+        self.connections.send(request, action).await
     }
 }
 
 /// Returns a response header as text.
-pub(crate) fn header_text<B>(response: &Response<B>, name: &str) -> Option<String> {
+pub fn header_text<B>(response: &Response<B>, name: &str) -> Option<String> {
     response.headers().get(name)?.to_str().ok().map(str::to_owned)
 }
 

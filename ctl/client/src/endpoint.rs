@@ -1,0 +1,68 @@
+//! The selected daemon, with the other managers that may take its place.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use shoal_console::error::{AddressOrigin, Error, reason};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+use crate::config::{ConfigDir, SwarmContext};
+use crate::dialer::{Dialer, Stream};
+use crate::host::{Host, SshHost};
+use crate::managers::Managers;
+use crate::ssh::{RootShell, SshStream};
+
+/// A daemon and the settings for talking to it.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub(crate) host: Host,
+    pub(crate) dialer: Dialer,
+    /// Set only for a context that verifies the daemon with its own CA.
+    pub(crate) managers: Option<Arc<Managers>>,
+    /// Set only for a context that `swarm create` has made.
+    pub(crate) swarm: Option<Arc<SwarmContext>>,
+    pub config: ConfigDir,
+}
+
+impl Endpoint {
+    /// Returns the daemon on the shell's host.
+    pub fn through(shell: RootShell, config: ConfigDir) -> Self {
+        let host = Host::Ssh(shell.host.clone());
+        let dialer = Dialer {
+            origin: AddressOrigin::Flag,
+            tls: None,
+            shell: Some(Arc::new(shell)),
+            ssh_timeout: CONNECT_TIMEOUT,
+        };
+        Self { host, dialer, managers: None, swarm: None, config }
+    }
+
+    pub fn ssh_host(&self) -> Option<&SshHost> {
+        if let Host::Ssh(host) = &self.host { Some(host) } else { None }
+    }
+
+    pub fn swarm_context(&self) -> Option<&SwarmContext> {
+        self.swarm.as_deref()
+    }
+
+    pub fn is_unix_socket(&self) -> bool {
+        matches!(self.host, Host::Unix(_))
+    }
+
+    /// Returns the daemon's address, such as `unix:///var/run/shoal.sock`.
+    pub fn address(&self) -> String {
+        self.host.to_string()
+    }
+
+    pub async fn dial(&self) -> Result<Box<dyn Stream>, Error> {
+        match &self.managers {
+            Some(managers) => managers.dial(&self.dialer, &self.host).await,
+            None => self.dialer.dial(&self.host).await,
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The limits and timeouts of connections and requests, each with its reason.
+
+use std::time::Duration;
+
+/// The newest API version that this client supports. It negotiates down for older servers.
+pub const API_VERSION_MAX: (u16, u16) = (1, 50);
+/// The oldest API version that this client supports. Older ones have no job modes and no `status` in service lists.
+pub const API_VERSION_MIN: (u16, u16) = (1, 41);
+/// The maximum size of a JSON response. A list of 100,000 tasks is about 200 MB; more indicates a faulty server.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// The maximum line length in a progress or event stream. Messages are under 1 kB; this guards against a server that
+/// sends no newlines.
+pub const STREAM_LINE_BYTES_MAX: usize = 1 << 20;
+/// Size of `config.json`, a context, a PEM file or a credential helper's output. A bundle of all public CAs is about 200 kB.
+pub const CLIENT_FILE_BYTES_MAX: u64 = 16 << 20;
+/// Time for a TLS handshake, and `ConnectTimeout` for ssh; `docker` passes ssh the same value.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a user's context waits for a manager before it also tries the next. It allows for a lost SYN.
+pub(crate) const NEXT_MANAGER_DELAY: Duration = Duration::from_secs(2);
+/// How long a context waits for one of several managers, and a command for one of several hosts.
+pub const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Error output of ssh that is kept for the error message. Its changed-host-key warning is about 1 kB.
+pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
+/// Time to wait for the end of that output after ssh has exited; a `ProxyCommand` can keep the pipe open.
+pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
+/// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
+pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);
