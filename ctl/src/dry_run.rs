@@ -4,5 +4,5 @@
 mod plan;
 mod survive;
 
-pub(crate) use plan::{PlanArgs, plan, request_plan};
+pub(crate) use plan::{PlanArgs, plan};
 pub(crate) use survive::{SurviveArgs, VOLUME_REMEDY, survive};

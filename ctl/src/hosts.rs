@@ -78,10 +78,6 @@ pub(crate) fn confirm(yes: bool, question: &str) -> Result<(), Error> {
     Ok(())
 }
 
-pub(crate) async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
-    client.get("/nodes", "list the nodes").fetch().await
-}
-
 /// Lists the tasks that should be running on the node.
 async fn list_tasks(client: &Client, node: &Node) -> Result<Vec<Task>, Error> {
     let filter = |key: &str, value: &str| (key.to_owned(), [(value.to_owned(), true)].into());

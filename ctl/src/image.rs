@@ -7,12 +7,10 @@ mod build_ssh;
 mod command;
 mod fetch;
 mod list;
-mod progress;
 mod publish;
 
 pub(crate) use build::build_for_stack;
 pub(crate) use command::{BuilderCommand, ImageCommand, ImageRemoveArgs, ImageShortcut};
-pub(crate) use fetch::{LoadArgs, PullArgs, pull_image};
+pub(crate) use fetch::{LoadArgs, PullArgs};
 pub(crate) use list::ImageListArgs;
-pub(crate) use progress::show_progress;
 pub(crate) use publish::send as push_image;

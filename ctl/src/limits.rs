@@ -4,8 +4,6 @@ use std::time::Duration;
 
 /// The number of a stack's services that are watched concurrently. Each watch makes three requests per poll.
 pub(crate) const CONCURRENT_WATCHES_MAX: usize = 8;
-/// How long a converged service must stay converged if it has no monitor period of its own. Matches Docker.
-pub(crate) const STABLE_FOR: Duration = Duration::from_secs(5);
 /// The maximum number of per-task progress lines. Beyond that only the total is shown, because more would not fit on a
 /// screen.
 pub(crate) const PROGRESS_LINES_MAX: usize = 20;
@@ -16,18 +14,6 @@ pub(crate) const LIST_ERROR_WIDTH: usize = 30;
 /// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the daemon
 /// reports its own limit for a file that is slightly too large.
 pub(crate) const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
-/// The number of consecutive task failures in one slot after which a watch reports the service as failed. One failure
-/// may be transient; with the default restart delay, three take at most 15 s.
-pub(crate) const FAILURES_MAX: usize = 3;
-/// How long a command waits for the nodes to clean up after a move's outcome. They take about a second, unless one is
-/// down.
-pub(crate) const MOVE_CLEANUP_WAIT: Duration = Duration::from_secs(5);
-/// How long a command waits while the start on a move's target keeps failing. With the default restart delay, a task
-/// gets three attempts.
-pub(crate) const MOVE_OBSTACLE_WAIT: Duration = Duration::from_secs(15);
-
-/// The number of log lines shown for a task whose failure ended a deployment.
-pub(crate) const FAILURE_LOG_LINES: usize = 10;
 
 /// The maximum number of nodes in a simulation, which is the size that Shoal is designed for.
 pub(crate) const SIMULATED_NODES_MAX: u64 = 1000;
@@ -93,8 +79,6 @@ pub(crate) const HISTORY_ROWS: u64 = 24;
 /// The number of slots or nodes that an error about an unknown one lists: about a line of text.
 pub(crate) const SLOTS_LISTED_MAX: usize = 20;
 
-/// The number of volumes that the warning after a drain names. It counts the rest, and says how to list them.
-pub(crate) const DRAIN_VOLUMES_LISTED_MAX: usize = 20;
 /// Concurrent connections of one `port-forward`; further ones wait in the listen queue. Over ssh each takes five file
 /// descriptors, of the usual 1,024.
 pub(crate) const FORWARDED_CONNECTIONS_MAX: usize = 128;

@@ -2,7 +2,6 @@
 
 mod command;
 mod list;
-mod status;
 mod watch;
 
 pub(crate) use command::{ContainerMoveArgs, MoveCommand, ServiceMoveArgs, move_container, move_task};

@@ -2,13 +2,11 @@
 //! (`references`). `watch` waits for convergence, which `progress` evaluates. `list`, `tasks`, `endpoints`, `inspect`,
 //! `logs` and `stats` show the current state. `exec`, `copy` and `port_forward` reach the task that `selector` picks.
 
-mod api;
 mod command;
 mod copy;
 mod create;
 mod endpoints;
 mod exec;
-mod failure_logs;
 mod flags;
 mod host_access;
 mod inspect;
@@ -28,20 +26,15 @@ mod tasks;
 mod update;
 mod watch;
 
-pub(crate) use api::{Credentials, UpdateOptions, fetch, promote, send, submit};
 pub(crate) use command::ServiceCommand;
 pub(crate) use copy::copy_with_tasks;
 pub(crate) use create::CreateArgs;
 pub(crate) use exec::exec_in_task;
-pub(crate) use failure_logs::print_task_tail;
-pub(crate) use flags::{HealthFlags, RegistryFlags};
+pub(crate) use flags::HealthFlags;
 pub(crate) use host_access::check_host_access;
 pub(crate) use list::list_services;
 pub(crate) use logs::print_logs;
-pub(crate) use progress::is_stopped;
-pub(crate) use references::{look_up_image, pin_image, with_tag};
 pub(crate) use run::run_task;
 pub(crate) use stats::print_stats;
 pub(crate) use tasks::{TaskListFlags, render_tasks, slot_or_node};
-pub(crate) use update::set_replicas;
 pub(crate) use watch::{watch_start, watch_without_progress};

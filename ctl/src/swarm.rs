@@ -1,6 +1,5 @@
 //! `shoal swarm`: creates, joins and leaves a swarm, and manages swarm-wide settings.
 
-mod api;
 mod backup;
 mod backup_flags;
 mod ca;
@@ -12,8 +11,7 @@ mod recover;
 mod route_flags;
 mod settings;
 mod tokens;
+mod unlock_text;
 
-pub(crate) use api::fetch_unlock_key;
-pub(crate) use backup::{RestoreFlags, restore, save_backup};
+pub(crate) use backup::{RestoreFlags, restore};
 pub(crate) use command::SwarmCommand;
-pub(crate) use settings::limited_logs;

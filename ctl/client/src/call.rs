@@ -5,7 +5,6 @@ use std::fmt::Write;
 
 use crate::limits::RESPONSE_BYTES_MAX;
 use bytes::Bytes;
-use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};

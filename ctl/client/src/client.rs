@@ -1,12 +1,7 @@
 //! A client for one daemon's API. It negotiates the API version, and builds calls.
 
-use std::sync::{Arc, Mutex, PoisonError};
-
-use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT, SSH_IDLE_WAIT};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
+use crate::limits::{API_VERSION_MAX, API_VERSION_MIN, MANAGER_TIMEOUT};
+use hyper::Method;
 use shoal_api::types::{SystemInfo, UserCredentials};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -14,7 +9,6 @@ use shoal_console::streams::note;
 use crate::call::{Call, header_text};
 use crate::connections::Connections;
 use crate::endpoint::Endpoint;
-use crate::host::Host;
 
 /// A client with a negotiated API version. It is cheap to clone.
 #[derive(Clone, Debug)]

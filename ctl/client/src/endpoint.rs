@@ -1,21 +1,15 @@
 //! The selected daemon, with the other managers that may take its place.
 
-use std::io;
 use std::sync::Arc;
 
-use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use shoal_console::error::{AddressOrigin, Error, reason};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
+use crate::limits::CONNECT_TIMEOUT;
+use shoal_console::error::{AddressOrigin, Error};
 
 use crate::config::{ConfigDir, SwarmContext};
 use crate::dialer::{Dialer, Stream};
 use crate::host::{Host, SshHost};
 use crate::managers::Managers;
-use crate::ssh::{RootShell, SshStream};
+use crate::ssh::RootShell;
 
 /// A daemon and the settings for talking to it.
 #[derive(Clone, Debug)]

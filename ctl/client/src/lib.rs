@@ -4,6 +4,8 @@
 //! address ([`host`]) that is reached directly, over TLS or through [`ssh`], or else another manager of its swarm. A
 //! [`Client`] builds each request as a [`Call`], and [`stream`] reads streaming responses. [`registry_auth`] supplies
 //! registry credentials, which [`credential_store`] saves and erases.
+//!
+//! The other public modules have the typed requests and the waits that several commands share.
 
 mod call;
 mod client;
@@ -11,16 +13,28 @@ mod config;
 mod connections;
 pub mod credential_store;
 mod dialer;
+pub mod drain;
+pub mod dry_run;
 mod endpoint;
 pub mod host;
+pub mod images;
 pub mod limits;
 mod managers;
+pub mod moves;
+pub mod nodes;
+pub mod progress;
 mod proxy_variables;
 pub mod registry_auth;
 pub mod select;
+pub mod services;
 pub mod ssh;
+pub mod stacks;
 pub mod stream;
+pub mod swarm;
+pub mod swarm_backup;
+pub mod task_logs;
 mod tls;
+pub mod volume_records;
 
 pub use call::{Call, Filters, header_text};
 pub use client::Client;

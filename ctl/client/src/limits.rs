@@ -25,3 +25,19 @@ pub(crate) const SSH_STDERR_BYTES_MAX: u64 = 16 << 10;
 pub(crate) const SSH_STDERR_WAIT: Duration = Duration::from_secs(5);
 /// Time for an ssh connection to become idle after a response. It stays busy only if the daemon left the request unread.
 pub(crate) const SSH_IDLE_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a converged service must stay converged if it has no monitor period of its own. Matches Docker.
+pub const STABLE_FOR: Duration = Duration::from_secs(5);
+/// The number of consecutive task failures in one slot after which a watch reports the service as failed. One failure
+/// may be transient; with the default restart delay, three take at most 15 s.
+pub const FAILURES_MAX: usize = 3;
+/// How long a command waits for the nodes to clean up after a move's outcome. They take about a second, unless one is
+/// down.
+pub(crate) const MOVE_CLEANUP_WAIT: Duration = Duration::from_secs(5);
+/// How long a command waits while the start on a move's target keeps failing. With the default restart delay, a task
+/// gets three attempts.
+pub(crate) const MOVE_OBSTACLE_WAIT: Duration = Duration::from_secs(15);
+/// The number of log lines shown for a task whose failure ended a deployment.
+pub const FAILURE_LOG_LINES: usize = 10;
+/// The number of volumes that the warning after a drain names. It counts the rest, and says how to list them.
+pub(crate) const DRAIN_VOLUMES_LISTED_MAX: usize = 20;

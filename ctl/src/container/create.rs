@@ -7,14 +7,13 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, Args, ValueEnum};
 use shoal_api::types::{ContainerCreateRequest, ContainerCreateResponse};
 use shoal_client::Client;
+use shoal_client::images::{pull_image, with_tag};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
 use shoal_syntax::reason::ErrorCode;
 
 use super::options::ContainerOptions;
-use crate::image::pull_image;
-use crate::service::with_tag;
 
 // `-h` is the host name, as in Docker.
 #[derive(Args, Debug)]

@@ -8,7 +8,8 @@ use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{Forecast, HostName, PlanRequest, ServiceForecast, ServiceSpec, decode};
 use shoal_client::Client;
-use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error, daemon_text};
+use shoal_client::dry_run::request_plan;
+use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::streams::{print, print_formatted};
 use shoal_console::table::aligned;
 use shoal_console::{human, input};
@@ -58,19 +59,6 @@ pub(crate) async fn plan(args: PlanArgs, client: &Client) -> Result<u8, Error> {
     }
     let all_run = result.whole && result.services.iter().all(|service| service.waiting.is_empty());
     Ok(if all_run && result.volumes.is_empty() { EXIT_SUCCESS } else { EXIT_FAILED })
-}
-
-/// Returns the daemon's plan for a change.
-pub(crate) async fn request_plan(client: &Client, request: &PlanRequest) -> Result<Value, Error> {
-    let mut result = client.post("/shoal/plan", ACTION).json(request).fetch().await;
-    // A manager of an earlier release ignores `Activate`, which leaves an empty request.
-    if let Err(Error::Api { message, .. }) = &mut result
-        && !request.activate.is_empty()
-        && daemon_text::is_empty_plan(message)
-    {
-        *message = "this manager or the leader is too old to plan an activation: upgrade the managers".to_owned();
-    }
-    result
 }
 
 impl PlanArgs {

@@ -34,8 +34,6 @@ pub(crate) enum FlagError {
     RollbackAlone,
     #[error("key {label} doesn't exist in node's labels")]
     NoLabel { node: String, label: String },
-    #[error("{0}: scale can only be used with replicated or replicated-job mode")]
-    NotScalable(String),
     #[error("service {0} is scaled by its label shoal.autoscale: change or remove the label instead")]
     Autoscaled(String),
     #[error("--replicas can only be used with replicated mode")]

@@ -4,6 +4,7 @@ use std::io;
 
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
+use shoal_client::services::NotScalable;
 use shoal_console::error::{AddressOrigin, EXEC, FrameError, HostError, Operation};
 
 use super::*;
@@ -164,7 +165,6 @@ fn flag_errors() {
         FlagError::NoGenericResource("gpu".into()),
         FlagError::RollbackAlone,
         FlagError::NoLabel { node: "host1".into(), label: "zone".into() },
-        FlagError::NotScalable("agent".into()),
         FlagError::Scale("web".into()),
         FlagError::Time { flag: "since", value: "yesterday".into() },
         FlagError::TtyLogs,
@@ -174,6 +174,8 @@ fn flag_errors() {
         FlagError::MoreLabels { label: "disk=ssd:9".into(), nodes: 3 },
         FlagError::NoArchive,
     ];
-    let text = render(errors.into_iter().map(Error::from).collect());
+    let mut errors: Vec<Error> = errors.into_iter().map(Error::from).collect();
+    errors.insert(11, NotScalable("agent".into()).into());
+    let text = render(errors);
     insta::assert_snapshot!(text);
 }

@@ -2,8 +2,7 @@
 
 use clap::Args;
 use hyper::Response;
-use shoal_api::GREP_HEADER;
-use shoal_client::Call;
+use shoal_client::{Call, task_logs};
 use time::OffsetDateTime;
 
 use super::timestamp::unix_timestamp;
@@ -63,6 +62,6 @@ impl LogFlags {
 }
 
 /// Fails unless the daemon confirms that it applies the parameter `grep`.
-pub(crate) fn require_grep<B>(response: &Response<B>) -> Result<(), FlagError> {
-    if response.headers().contains_key(GREP_HEADER) { Ok(()) } else { Err(FlagError::GrepUnsupported) }
+fn require_grep<B>(response: &Response<B>) -> Result<(), FlagError> {
+    if task_logs::is_filtered(response) { Ok(()) } else { Err(FlagError::GrepUnsupported) }
 }

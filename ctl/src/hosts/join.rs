@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Args;
 use futures_util::future::join_all;
-use shoal_api::types::{
-    InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, Swarm, SystemInfo,
-};
+use shoal_api::types::{InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, SystemInfo};
+use shoal_client::nodes::list_nodes;
 use shoal_client::select::Selection;
 use shoal_client::ssh::quote;
+use shoal_client::swarm::{fetch_swarm, limited_logs};
 use shoal_client::{Client, SwarmContext};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print, print_line};
@@ -24,10 +24,9 @@ use super::plan::{self, Existing, Finding, Plan, Request, Step, Takeover};
 use super::probe::Target;
 use super::ssh::{Destination, Ssh};
 use super::survey::{Facts, Host};
-use super::{ConfirmFlags, context, list_nodes, set_node, wait_until};
+use super::{ConfirmFlags, context, set_node, wait_until};
 use crate::flags::enum_value::parse_enum;
 use crate::limits::HOSTS_AT_ONCE_MAX;
-use crate::swarm::limited_logs;
 
 #[derive(Args, Debug)]
 pub(crate) struct SetupFlags {
@@ -438,10 +437,6 @@ async fn join(host: &Host, step: &Step, request: &JoinRequest) -> Result<String,
         message: format!("{}: {error}", host.facts.name),
         hint: "run `shoal doctor` on that host, and then this command again".to_owned(),
     })
-}
-
-async fn fetch_swarm(manager: &Client) -> Result<Swarm, Error> {
-    manager.get("/swarm", "inspect the swarm").fetch().await
 }
 
 /// Adds those of the addresses that the swarm lacks.

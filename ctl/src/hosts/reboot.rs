@@ -11,6 +11,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
 use shoal_client::Client;
+use shoal_client::nodes::list_nodes;
 use shoal_client::ssh::quote;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
@@ -20,9 +21,9 @@ use shoal_syntax::reason::READY_TO_REBOOT;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 
 use super::rolling::{RollingFlags, Rollout, interruptible};
+use super::set_node;
 use super::spare::{Restart, Snapshot, absence, is_in_maintenance};
 use super::ssh::Connection;
-use super::{list_nodes, set_node};
 use crate::limits::{HOST_OUTPUT_BYTES_MAX, REBALANCE_QUIET};
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";

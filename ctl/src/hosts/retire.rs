@@ -9,16 +9,18 @@ use shoal_api::types::{
     ContainerSummary, DiskUsage, Move, Node, NodeAvailability, NodeRole, NodeState, Reachability, SystemInfo, Task,
     Volume, VolumeRecord,
 };
-use shoal_client::Client;
+use shoal_client::drain::wait_for_drain;
+use shoal_client::nodes::{list_nodes, resolve};
+use shoal_client::volume_records::{describe as describe_record, fetch_records};
+use shoal_client::{Client, moves};
 use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
 
 use super::locate::LocateFlags;
 use super::spare::writes_to_host;
 use super::ssh::{Connection, Ssh};
-use super::{context, list_nodes, list_tasks, set_node, wait_until};
-use crate::flags::WaitFlags;
-use crate::node::{describe_record, fetch_records, resolve, wait_for_drain};
+use super::{context, list_tasks, set_node, wait_until};
 
 const ACTION: &str = "retire the node";
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
@@ -101,8 +103,10 @@ async fn find(client: &Client, path: &str) -> Result<Option<Node>, Error> {
 
 async fn drain(client: &Client, node: &Node, move_volumes: bool) -> Result<(), Error> {
     if move_volumes {
-        let moves: Vec<Move> = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), ACTION).fetch().await?;
-        crate::moves::follow(client, moves, &WaitFlags::default()).await?;
+        let started: Vec<Move> = client.post(format!("/shoal/nodes/{}/move-volumes", node.id), ACTION).fetch().await?;
+        moves::print_ids(&started)?;
+        moves::note_groups(&started);
+        moves::wait(client, started, Screen::new(false)).await?;
     } else {
         set_node(client, &node.id, |spec| spec.availability = NodeAvailability::Drain).await?;
     }

@@ -11,7 +11,9 @@ use shoal_api::types::{
     LocalNodeState, Node, NodeAvailability, NodeState, Service, Survival, SystemInfo, UnlockRequest,
 };
 use shoal_client::Client;
-use shoal_client::limits::CONNECT_TIMEOUT;
+use shoal_client::limits::{CONNECT_TIMEOUT, STABLE_FOR};
+use shoal_client::nodes::{list_nodes, resolve};
+use shoal_client::swarm::fetch_unlock_key;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
@@ -22,11 +24,9 @@ use tokio::time::{sleep, timeout};
 use super::locate::LocateFlags;
 use super::spare::{self, Restart, Snapshot, Verdict};
 use super::ssh::{Connection, Ssh};
-use super::{ConfirmFlags, list_nodes, list_tasks};
+use super::{ConfirmFlags, list_tasks};
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
-use crate::limits::{HOST_POLL_INTERVAL, STABLE_FOR};
-use crate::node::resolve;
-use crate::swarm::fetch_unlock_key;
+use crate::limits::HOST_POLL_INTERVAL;
 
 #[derive(Args, Debug)]
 pub(crate) struct RollingFlags {

@@ -8,6 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use clap::Args;
 use futures_util::StreamExt;
 use shoal_client::Client;
+use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 use shoal_fs::chain;
@@ -17,7 +18,6 @@ use super::package::{PackageFlags, Packages, Upload, version_numbers};
 use super::rolling::{Host, RollingFlags, Rollout};
 use super::spare::{Restart, Snapshot};
 use crate::limits::CONCURRENT_LOGINS_MAX;
-use crate::swarm::save_backup;
 
 /// Sets `daemon` to the running daemon's directory in /proc. The proxy is the same program, in a container.
 const FIND_DAEMON: &str = r#"

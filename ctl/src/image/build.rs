@@ -11,6 +11,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use clap::Args;
 use serde_json::json;
 use shoal_api::types::ProgressMessage;
+use shoal_client::progress::{failure, show};
 use shoal_client::stream::JsonStream;
 use shoal_client::{Call, Client, registry_auth};
 use shoal_compose::Build;
@@ -22,7 +23,6 @@ use shoal_syntax::human::byte_size;
 
 use super::build_context::Context;
 use super::build_session::Session;
-use super::progress::{failure, show};
 use super::publish;
 use crate::archive::upload;
 use crate::failure::CommandError;

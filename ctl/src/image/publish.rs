@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use hyper::body::Incoming;
+use shoal_client::images::split;
+use shoal_client::progress::follow_progress;
 use shoal_client::stream::next_chunk;
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::{EXIT_INTERRUPTED, EXIT_SUCCESS, Error};
@@ -14,9 +16,6 @@ use shoal_console::streams::{is_terminal, print_bytes, print_line};
 use shoal_fs::{AtomicFile, Durability};
 use shoal_syntax::reference::{Parts, is_reference};
 use tokio::signal::unix::{SignalKind, signal};
-
-use super::fetch::split;
-use super::progress::follow_progress;
 
 #[derive(Args, Debug)]
 pub(crate) struct TagArgs {

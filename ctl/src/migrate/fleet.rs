@@ -3,10 +3,11 @@
 use futures_util::future::join_all;
 use shoal_api::types::{LocalNodeState, Node, SystemInfo};
 use shoal_client::Client;
+use shoal_client::nodes::list_nodes;
 use shoal_console::error::Error;
 use shoal_syntax::label::SSH;
 
-use crate::hosts::{Destination, Host, LocateFlags, Ssh, list_nodes};
+use crate::hosts::{Destination, Host, LocateFlags, Ssh};
 use crate::limits::HOSTS_AT_ONCE_MAX;
 
 /// The hosts of one migration. They are identified by their host names, which are the same in both systems.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::{join_all, try_join_all};
 use shoal_api::types::{ImageInspect, ImageSummary, Platform};
+use shoal_client::images::{pull_image, with_tag};
 use shoal_client::ssh::{DOCKER, SHOAL, quote};
 use shoal_console::error::Error;
 use shoal_console::human::short_id;
@@ -17,8 +18,6 @@ use super::fleet::Fleet;
 use super::inventory::{DockerHost, Inventory};
 use super::translate::Translator;
 use crate::hosts::Host;
-use crate::image::pull_image;
-use crate::service::with_tag;
 
 /// Returns the hosts on which Docker has an image, with their copies.
 pub(super) fn holders<'a>(

@@ -8,11 +8,12 @@ use shoal_api::types::{
     ClusterInfo, Config, ContainerInspect, ContainerSummary, ImageSummary, MountPoint, NetworkResource, Node, Secret,
     Service, SystemInfo, Task, TaskState, Volume, VolumeListResponse,
 };
+use shoal_client::nodes::list_nodes;
 use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 
 use super::fleet::Fleet;
-use crate::hosts::{Host, list_nodes};
+use crate::hosts::Host;
 
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{Config, NetworkResource, Secret, Timestamp};
+use shoal_client::nodes::list_nodes;
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -11,7 +12,6 @@ use super::fleet::Fleet;
 use super::inventory::Inventory;
 use super::translate::{self, Translator};
 use super::{StartArgs, images, secrets};
-use crate::hosts::list_nodes;
 
 pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, args: &StartArgs) -> Result<Translator, Error> {
     let shoal = fleet.shoal()?;

@@ -79,7 +79,8 @@ impl Translator {
             if let Some((id, platform)) = self.pins.get(&container.image) {
                 let is_id = container.image.starts_with("sha256:");
                 let name = container.image.split('@').next().unwrap_or_default();
-                container.image = if is_id { id.clone() } else { format!("{}@{id}", crate::service::with_tag(name)) };
+                container.image =
+                    if is_id { id.clone() } else { format!("{}@{id}", shoal_client::images::with_tag(name)) };
                 task.placement.get_or_insert_default().platforms = vec![platform.clone()];
             }
         }

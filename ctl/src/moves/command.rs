@@ -3,13 +3,13 @@
 use clap::{Args, Subcommand};
 use shoal_api::types::Move;
 use shoal_client::Client;
+use shoal_client::nodes::resolve;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
 use super::list::{ListArgs, list};
 use super::watch::follow;
 use crate::flags::WaitFlags;
-use crate::node::resolve;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MoveCommand {

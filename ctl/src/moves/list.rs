@@ -3,12 +3,12 @@
 use clap::Args;
 use shoal_api::types::Move;
 use shoal_client::Client;
+use shoal_client::moves::{copied, fetch_moves, phase_name};
 use shoal_console::error::Error;
 use shoal_console::human::age_unix;
 use shoal_console::streams::print_formatted;
 use time::OffsetDateTime;
 
-use super::status::{copied, phase_name};
 use crate::output::{Listing, Row, Style};
 
 #[derive(Args, Debug)]
@@ -19,10 +19,6 @@ pub(crate) struct ListArgs {
     /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
-}
-
-pub(super) async fn fetch_moves(client: &Client) -> Result<Vec<Move>, Error> {
-    client.get("/shoal/moves", "list the moves").fetch().await
 }
 
 pub(super) async fn list(args: ListArgs, client: &Client) -> Result<(), Error> {

@@ -3,12 +3,12 @@
 use clap::Args;
 use shoal_api::types::{Move, Node, NodeAvailability, NodeRole, NodeSpec};
 use shoal_client::Client;
+use shoal_client::drain::wait_for_drain;
+use shoal_client::nodes::resolve;
+use shoal_client::volume_records::drain_warning;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
-use super::drain::wait_for_drain;
-use super::name::resolve;
-use super::volumes::drain_warning;
 use crate::failure::FlagError;
 use crate::flags::WaitFlags;
 use crate::flags::enum_value::parse_enum;

@@ -5,11 +5,11 @@ use std::io::{self, IsTerminal};
 use clap::Args;
 use shoal_api::types::{Node, Service, StringMap, Swarm, VolumeRecord};
 use shoal_client::Client;
+use shoal_client::volume_records::{describe, fetch_records};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, note, print_line};
 use shoal_syntax::label::WAIT_FOR_VOLUMES;
 
-use super::volumes::{describe, fetch_records};
 use crate::failure::CommandError;
 
 const ACTION: &str = "remove the node";

@@ -8,13 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::Value;
 use shoal_api::types::{EngineDescription, Node, NodeRole, TlsInfo};
+use shoal_client::nodes::resolve;
 use shoal_client::{Client, Filters};
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::streams::{print, print_formatted};
 
 use super::list::{availability, manager, state};
-use super::name::resolve;
 use crate::output::{Inspection, decode_for_display};
 use crate::service::{TaskListFlags, render_tasks};
 

@@ -3,9 +3,9 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use shoal_client::Client;
+use shoal_client::nodes::resolve;
 use shoal_console::error::Error;
 
-use super::name::resolve;
 use super::samples::{SampleFlags, Samples};
 use crate::output::usage_figures::{UNKNOWN, percent, used_of};
 use crate::output::{Listing, Row};

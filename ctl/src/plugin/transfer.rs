@@ -7,6 +7,8 @@ use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use shoal_api::types::{Plugin, PluginPrivilege};
+use shoal_client::images::with_tag;
+use shoal_client::progress::show_progress;
 use shoal_client::{Call, Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
@@ -14,9 +16,7 @@ use shoal_console::streams::{agrees, print_error_line, print_line};
 use shoal_syntax::dockerignore::Matcher;
 
 use crate::archive::{Packer, upload};
-use crate::image::show_progress;
 use crate::output::reference::familiar;
-use crate::service::with_tag;
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {

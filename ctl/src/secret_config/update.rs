@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use clap::Args;
 use shoal_api::types::{Secret, SecretSpec, Service};
 use shoal_client::Client;
+use shoal_client::services::{UpdateOptions, fetch, send};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 use shoal_syntax::label::SCHEDULE;
 
 use super::change::content;
 use crate::flags::WaitFlags;
-use crate::service::{UpdateOptions, fetch, send, watch_without_progress};
+use crate::service::watch_without_progress;
 
 #[derive(Args, Debug)]
 pub(crate) struct UpdateArgs {

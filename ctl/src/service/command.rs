@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use shoal_api::types::ServiceUpdateResponse;
 use shoal_client::Client;
+use shoal_client::services::{self, UpdateOptions, fetch, send};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
-use super::api::{self, UpdateOptions, fetch, send};
 use super::copy::{ServiceCopyArgs, copy};
 use super::create::{CreateArgs, create};
 use super::endpoints::{EndpointsArgs, endpoints};
@@ -142,7 +142,7 @@ async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, Error> {
 }
 
 async fn promote(args: DecisionArgs, client: &Client) -> Result<u8, Error> {
-    api::promote(client, &fetch(client, &args.service).await?).await?;
+    services::promote(client, &fetch(client, &args.service).await?).await?;
     args.watch(client, Goal::Update).await
 }
 

@@ -9,6 +9,7 @@ use shoal_api::types::{
     GenericResource, Limit, Placement, PlacementPreference, Privileges, ReplicatedJob, ReplicatedService,
     ResourceRequirements, Resources, ServiceCreateResponse, ServiceMode, ServiceSpec, SpreadOver, TaskSpec, Ulimit,
 };
+use shoal_client::images::pin_image;
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
@@ -139,7 +140,7 @@ impl CreateArgs {
         check_host_access(client, std::slice::from_ref(&spec)).await?;
         references::attach_networks(client, &self.network, &mut spec).await?;
         references::attach_files(client, &self.secret, &self.config, &mut spec).await?;
-        references::pin_image(client, self.shared.registry, &mut spec).await?;
+        pin_image(client, self.shared.registry.into(), &mut spec).await?;
         Ok(spec)
     }
 

@@ -3,6 +3,7 @@
 
 use clap::Args;
 use shoal_api::types::{EndpointMode, FailureAction, RestartCondition, UpdateOrder};
+use shoal_client::images::Lookup;
 
 use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
@@ -223,4 +224,14 @@ pub(crate) struct RegistryFlags {
     /// Send registry authentication details to swarm agents
     #[arg(long)]
     pub(crate) with_registry_auth: bool,
+}
+
+impl From<RegistryFlags> for Lookup {
+    fn from(flags: RegistryFlags) -> Self {
+        Self {
+            skips_registry: flags.no_resolve_image,
+            sends_credentials: flags.with_registry_auth,
+            wants_volumes: false,
+        }
+    }
 }

@@ -93,7 +93,7 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
 async fn find(client: &Client, target: &str) -> Result<(String, bool), Error> {
     let has_tty =
         |task: &shoal_api::types::TaskSpec| task.container_spec.as_ref().is_some_and(|container| container.tty);
-    match super::api::fetch(client, target).await {
+    match shoal_client::services::fetch(client, target).await {
         Ok(service) => Ok((format!("/services/{target}/logs"), has_tty(&service.spec.task_template))),
         Err(Error::Api { status: 404, .. }) => {
             let task = client.get(format!("/tasks/{target}"), "find the service or task").fetch::<Task>().await;
@@ -153,7 +153,7 @@ impl LinePrefixer<'_> {
     ) -> Result<String, Error> {
         let short = |id: &str| if self.args.no_trunc { id.to_owned() } else { short_id(id).to_owned() };
         let (mut name, mut host) = (short(service), short(node));
-        let spec = unless_not_found(super::api::fetch(self.client, service).await)?.map(|found| found.spec);
+        let spec = unless_not_found(shoal_client::services::fetch(self.client, service).await)?.map(|found| found.spec);
         if !self.args.no_resolve {
             name = spec.as_ref().map_or(name, |spec| spec.name.clone());
             let found = unless_not_found(self.client.get(format!("/nodes/{node}"), ACTION).fetch::<Node>().await)?;

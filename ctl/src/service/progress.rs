@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_api::types::{Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateState};
+use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState};
+use shoal_client::limits::{FAILURES_MAX, STABLE_FOR};
+use shoal_client::services::is_stopped;
 use shoal_console::error::daemon_text;
 use shoal_console::human::{ellipsis, short_id};
 use shoal_console::screen::{COUNTDOWN, Line};
 use shoal_syntax::human::counted;
-use shoal_syntax::label;
 use shoal_syntax::reason::UpdateReason;
 
-use crate::limits::{FAILURES_MAX, PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX, STABLE_FOR};
+use crate::limits::{PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX};
 
 /// The state of a service at one poll.
 #[derive(Debug)]
@@ -338,10 +339,6 @@ fn task_position(service: &Service, task: &Task) -> TaskPosition {
 /// Returns whether the mode runs one task per node instead of one per slot.
 pub(crate) fn is_by_node(mode: &ServiceMode) -> bool {
     mode.global.is_some() || mode.global_job.is_some()
-}
-
-pub(crate) fn is_stopped(spec: &ServiceSpec) -> bool {
-    label::boolean(&spec.labels, label::STOPPED) == Ok(Some(true))
 }
 
 fn is_job(service: &Service) -> bool {

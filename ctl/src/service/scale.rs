@@ -2,11 +2,10 @@
 
 use clap::Args;
 use shoal_client::Client;
+use shoal_client::services::{UpdateOptions, fetch, send, set_replicas};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 
-use super::api::{UpdateOptions, fetch, send};
-use super::update::set_replicas;
 use super::watch::watch;
 use crate::failure::FlagError;
 

@@ -200,12 +200,12 @@ async fn find_service(client: &Client, reference: &str) -> Result<(Service, Opti
     if name.is_empty() || suffix == Some("") {
         return Err(Error::usage(format!("invalid task {reference:?}"), "write SERVICE, SERVICE.SLOT or a task's ID"));
     }
-    match super::api::fetch(client, name).await {
+    match shoal_client::services::fetch(client, name).await {
         Ok(service) => Ok((service, suffix.map(str::to_owned))),
         Err(Error::Api { status: 404, .. }) if suffix.is_none() => {
             let task = client.get(format!("/tasks/{name}"), "find the service or task").fetch::<Task>().await;
             let task = task.map_err(|error| error.or_no_such("task or service", name))?;
-            Ok((super::api::fetch(client, &task.service_id).await?, Some(task.id)))
+            Ok((shoal_client::services::fetch(client, &task.service_id).await?, Some(task.id)))
         }
         Err(error) => Err(error.or_no_such("service", name)),
     }

@@ -45,7 +45,7 @@ pub(crate) async fn tasks(args: TasksArgs, client: &Client) -> Result<u8, Error>
     let mut filters = args.list.list.filters();
     let mut schedules = Vec::new();
     for name in &args.services {
-        match super::api::fetch(client, name).await {
+        match shoal_client::services::fetch(client, name).await {
             Ok(service) => {
                 schedules.extend(schedule_note(&service));
                 filters.entry("service".to_owned()).or_default().insert(service.id, true);
@@ -75,7 +75,7 @@ pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters
     if let Some(nodes) = all.get_mut("node")
         && nodes.remove("self").is_some()
     {
-        nodes.insert(crate::node::resolve(client, "self").await?, true);
+        nodes.insert(shoal_client::nodes::resolve(client, "self").await?, true);
     }
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&all).fetch().await?;
     let mut names = if tasks.is_empty() { Names::default() } else { Names::fetch(client).await? };

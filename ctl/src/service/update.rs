@@ -1,13 +1,14 @@
 //! `shoal service update`: merges the flags into the existing spec, following Docker's merge rules.
 
 use clap::Args;
-use shoal_api::types::{CredentialSpec, Privileges, ServiceMode, ServiceSpec};
+use shoal_api::types::{CredentialSpec, Privileges, ServiceSpec};
 use shoal_client::Client;
+use shoal_client::images::pin_image;
+use shoal_client::services::{Credentials, UpdateOptions, fetch, send, set_replicas};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::print_line;
 use shoal_syntax::label::AUTOSCALE;
 
-use super::api::{Credentials, UpdateOptions, fetch, send};
 use super::create::credential_spec;
 use super::flags::SharedFlags;
 use super::host_access::check_host_access;
@@ -85,7 +86,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     check_host_access(client, std::slice::from_ref(&spec)).await?;
     args.references.apply(client, &mut spec).await?;
     if args.image.is_some() {
-        references::pin_image(client, args.shared.registry, &mut spec).await?;
+        pin_image(client, args.shared.registry.into(), &mut spec).await?;
     }
     let sends_auth = args.shared.registry.with_registry_auth;
     let credentials = if sends_auth { Credentials::FromClient } else { Credentials::FromSpec };
@@ -183,16 +184,4 @@ impl ReferenceFlags {
         networks.sort_by(|left, right| left.target.cmp(&right.target));
         Ok(())
     }
-}
-
-pub(crate) fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), FlagError> {
-    if mode.global.is_some() || mode.global_job.is_some() {
-        return Err(FlagError::NotScalable(name.to_owned()));
-    }
-    if let Some(job) = &mut mode.replicated_job {
-        job.total_completions = Some(replicas);
-    } else {
-        mode.replicated.get_or_insert_default().replicas = Some(replicas);
-    }
-    Ok(())
 }

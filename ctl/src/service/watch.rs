@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Node, NodeState, Task, TaskExplanation, TaskState};
-use shoal_client::{Client, Filters};
+use shoal_client::services::fetch;
+use shoal_client::{Client, Filters, task_logs};
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::{Line, Screen};
 use shoal_console::streams::note;
 use tokio::time::Instant;
 
-use super::api::fetch;
-use super::failure_logs;
 use super::progress::{Goal, Progress, ServicePoll, Verdict, ended_tasks, scheduling_error, start_error};
 use crate::failure::CommandError;
 
@@ -67,7 +66,7 @@ impl<'a> Watch<'a> {
         drop(self.follow);
         match outcome {
             Err(Error::Interrupted(_)) if self.progress.is_converged() => return Ok(EXIT_SUCCESS),
-            Err(ref error) if is_failed_deployment(error) => failure_logs::print_tail(self.client, self.service).await,
+            Err(ref error) if is_failed_deployment(error) => task_logs::print_tail(self.client, self.service).await,
             _ => {}
         }
         outcome.map(|()| EXIT_SUCCESS)

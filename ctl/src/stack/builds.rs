@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use shoal_api::types::ImageInspect;
 use shoal_client::Client;
+use shoal_client::images::with_tag;
+use shoal_client::limits::FAILURE_LOG_LINES;
 use shoal_compose::{Build, Stack, service_name};
 use shoal_console::error::Error;
 use shoal_console::input;
@@ -16,8 +18,7 @@ use shoal_console::streams::{is_terminal, note, print_line};
 use super::images::{Pin, Pins, image};
 use super::request::{read_data, with_values};
 use crate::image::build_for_stack;
-use crate::limits::{FAILURE_LOG_LINES, SPEC_BYTES_MAX};
-use crate::service::with_tag;
+use crate::limits::SPEC_BYTES_MAX;
 
 /// One build, for all the services that describe it in the same way.
 struct Job {

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use shoal_api::types::{Node, NodeState, RestartCondition, Service, Task, TaskExplanation, TaskState};
 use shoal_client::Client;
+use shoal_client::services::is_stopped;
 use shoal_console::error::{Error, daemon_text};
 use shoal_console::order::natural;
 use shoal_syntax::label::{ONE_OFF_OF, SCHEDULE};
 
 use super::members::stack_filters;
 use super::select;
-use crate::service::{is_stopped, slot_or_node};
+use crate::service::slot_or_node;
 
 const SERVICE_LABEL: &str = "com.docker.compose.service";
 

@@ -3,6 +3,7 @@
 use serde_json::Value;
 use shoal_api::types::{ReleaseOptions, Revision};
 use shoal_client::Client;
+use shoal_client::stacks::revisions_path;
 use shoal_compose::{Dialect, Stack, declared_binds};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -19,7 +20,6 @@ use super::members::stack_services;
 use super::outline::Outline;
 use super::prepare::Prepared;
 use super::project::ProjectFlags;
-use super::release::revisions_path;
 use super::transfer::Sender;
 use crate::limits::UNSENT_CHECK_TIMEOUT;
 

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use clap::Args;
 use shoal_api::types::{Revision, RevisionService, RollbackRequest};
 use shoal_client::Client;
+use shoal_client::stacks::{request_rollback, revisions_path};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::human::timestamp_unix;
 use shoal_console::streams::{note, print_formatted};
 
 use super::members::StackObjects;
 use super::name::name;
-use super::release::{ReleaseFlags, print_changes, revisions_path, state_name};
+use super::release::{ReleaseFlags, print_changes, state_name};
 use crate::failure::CommandError;
 use crate::output::{Listing, Row, Style};
 
@@ -110,19 +111,6 @@ pub(super) async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, 
         revision.origin.replace("to", "to revision")
     ));
     args.release.follow(client, revision).await
-}
-
-pub(crate) async fn request_rollback(
-    client: &Client,
-    stack: &str,
-    request: &RollbackRequest,
-) -> Result<Revision, Error> {
-    client
-        .post(format!("/shoal/stacks/{stack}/rollback"), "roll back the stack")
-        .json(request)
-        .fetch()
-        .await
-        .map_err(Error::or_unsupported)
 }
 
 const ACTION: &str = "read the stack's history";

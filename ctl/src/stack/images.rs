@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
+use shoal_client::images::{Lookup, pin_image, with_tag};
 use shoal_client::{Client, registry_auth};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService};
 use shoal_console::error::Error;
@@ -16,7 +17,6 @@ use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
-use crate::service::{RegistryFlags, look_up_image, with_tag};
 
 #[derive(Args, Debug, Default)]
 pub(super) struct ImageFlags {
@@ -122,14 +122,15 @@ impl ImageFlags {
         let of_steps = request.services.iter().flat_map(|it| &it.pre_start).map(|step| step.image.as_str());
         let names: BTreeSet<String> =
             of_services.chain(of_steps).filter(|name| !name.is_empty()).map(with_tag).collect();
-        let flags = RegistryFlags {
-            no_resolve_image: self.resolve_image == Resolve::Never,
-            with_registry_auth: self.with_registry_auth,
+        let lookup = Lookup {
+            skips_registry: self.resolve_image == Resolve::Never,
+            sends_credentials: self.with_registry_auth,
+            wants_volumes: with_volumes,
         };
         let lookups = names.difference(&built).map(async |name| {
             let mut spec = ServiceSpec::default();
             spec.task_template.container_spec.get_or_insert_default().image.clone_from(name);
-            let volumes = look_up_image(client, flags, &mut spec, with_volumes).await?;
+            let volumes = pin_image(client, lookup, &mut spec).await?;
             Ok::<_, Error>((name.clone(), Pin { volumes, ..Pin::of(&spec) }))
         });
         pins.extend(stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS_MAX).try_collect::<Pins>().await?);

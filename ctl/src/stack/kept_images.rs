@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use shoal_api::types::{ImageInspect, ServiceSpec};
 use shoal_client::Client;
+use shoal_client::images::with_tag;
 use shoal_compose::{IMAGE_LABEL, Pull, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -14,7 +15,6 @@ use shoal_plan::{Builds, Intent, Names};
 
 use super::images::{ImageFlags, Pin, Pins, image};
 use super::members::StackObjects;
-use crate::service::with_tag;
 
 /// The label of an image that `compose build --build-arg` has made. Its value is the image's name, because other images
 /// inherit it.

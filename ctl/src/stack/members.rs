@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use shoal_api::types::{NetworkResource, ReleaseRequest, Secret, Service};
+use shoal_client::stacks::revisions_path;
 use shoal_client::{Client, Filters};
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::Error;
 use shoal_syntax::label::ONE_OFF_OF;
-
-use super::release::revisions_path;
 
 /// All objects of one stack.
 #[derive(Default)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{ReleaseRequest, ReleaseService, Secret, ServiceCreateResponse, UpperIdResponse};
+use shoal_client::services::{Credentials, UpdateOptions, send};
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::{note, print_line};
@@ -12,7 +13,6 @@ use super::members::StackObjects;
 use super::remove::remove_services;
 use super::request::find_existing;
 use crate::secret_config::Kind;
-use crate::service::{Credentials, UpdateOptions, send};
 
 pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &StackObjects) -> Result<(), Error> {
     if request.prune {

@@ -2,6 +2,7 @@
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest};
 use shoal_client::Client;
+use shoal_client::stacks::revisions_path;
 use shoal_compose::{Dialect, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -14,7 +15,6 @@ use super::disk::LocalDisk;
 use super::images::{ImageFlags, ImageVolumes, Pins};
 use super::kept_images::KeptImages;
 use super::members::StackObjects;
-use super::release::revisions_path;
 use super::transfer::Sender;
 use super::{builds, facts, networks, request, secrets, select};
 

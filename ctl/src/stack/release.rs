@@ -5,6 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
 use shoal_client::Client;
+use shoal_client::stacks::revisions_path;
+use shoal_client::task_logs::print_task_tail;
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
 use shoal_console::limits::POLL_INTERVAL;
@@ -15,7 +17,6 @@ use tokio::time::{Instant, timeout};
 use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::limits::{FIRST_POLL_INTERVAL, RELEASE_MONITOR};
-use crate::service::print_task_tail;
 
 /// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
 const KEEP_SECRETS_VERSION: u32 = 12;
@@ -44,10 +45,6 @@ pub(super) struct ReleaseFlags {
     /// Stop watching once the services are ready. The managers still watch for failures.
     #[arg(skip)]
     pub(super) until_ready: bool,
-}
-
-pub(crate) fn revisions_path(stack: &str) -> String {
-    format!("/shoal/stacks/{stack}/revisions")
 }
 
 async fn require_version(client: &Client, version: u32, action: &'static str) -> Result<(), Error> {

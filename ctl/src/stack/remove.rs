@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use shoal_api::types::Service;
 use shoal_client::Client;
+use shoal_client::stacks::revisions_path;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 
 use super::members::{StackObjects, check_visible};
 use super::name::name;
-use super::release::revisions_path;
 use super::wait::until_stopped;
 
 #[derive(Args, Debug)]

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest, ReleaseService, Revision, SecretSpec, ServiceSpec};
 use shoal_client::Client;
+use shoal_client::stacks::revisions_path;
 use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_plan::{EditedSecret, SecretName};
 
-use super::release::revisions_path;
 use super::request::find_existing;
 use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;

@@ -12,6 +12,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use shoal_api::types::{Service, ServiceSpec, Task, TaskState};
 use shoal_client::Client;
+use shoal_client::services::{UpdateOptions, fetch, is_stopped, send};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
@@ -24,7 +25,6 @@ use super::order::stages;
 use super::remove::remove_services;
 use super::wait::{self, grace_period, send_signal};
 use crate::limits::CONCURRENT_CONTAINERS_MAX;
-use crate::service::{UpdateOptions, fetch, is_stopped, send};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {

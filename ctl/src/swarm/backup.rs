@@ -3,10 +3,8 @@
 //! The passphrase is read from standard input or from a file. It is never an argument, because other users on the host
 //! could read that.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,15 +12,14 @@ use clap::Args;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use shoal_api::types::{BackupRequest, BackupSummary};
+use shoal_api::types::BackupSummary;
 use shoal_client::Client;
-use shoal_client::stream::next_chunk;
+use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::Error;
-use shoal_console::human::{self, size};
+use shoal_console::human::{self};
 use shoal_console::input::{read_bounded, read_hidden};
 use shoal_console::limits::KEY_BYTES_MAX;
-use shoal_console::streams::{note, print, print_bytes, print_line};
-use shoal_fs::{AtomicFile, Durability};
+use shoal_console::streams::{note, print, print_line};
 use tokio_util::io::ReaderStream;
 
 use crate::failure::CommandError;
@@ -73,25 +70,6 @@ pub(crate) struct RestoreFlags {
 pub(crate) async fn backup(args: BackupArgs, client: &Client) -> Result<(), Error> {
     let passphrase = passphrase(args.unencrypted, args.passphrase_file.as_deref())?;
     save_backup(client, args.output, passphrase).await
-}
-
-/// Writes a backup, which an empty passphrase leaves unencrypted.
-pub(crate) async fn save_backup(client: &Client, path: PathBuf, passphrase: String) -> Result<(), Error> {
-    let request = BackupRequest { unencrypted: passphrase.is_empty(), passphrase };
-    let response = client.post("/shoal/swarm/backup", BACKUP).json(&request).response().await?;
-    let mut body = response.into_body();
-    let mut output = Output::open(path)?;
-    let mut progress = Progress::new();
-    while let Some(chunk) = next_chunk(&mut body, BACKUP).await? {
-        output.write(&chunk)?;
-        progress.add(chunk.len());
-    }
-    let size = size(i64::try_from(progress.bytes).unwrap_or(i64::MAX), 3);
-    output.finish(&size)?;
-    if request.unencrypted {
-        note("WARNING: the backup contains the swarm's keys, tokens and secrets unencrypted: protect it accordingly");
-    }
-    Ok(())
 }
 
 /// Restores the swarm from the backup at `path`.
@@ -163,107 +141,4 @@ fn decode_passphrase(bytes: &[u8]) -> std::io::Result<String> {
     Ok(text.to_owned())
 }
 
-/// The destination of a backup.
-enum Output {
-    /// A regular file, which is written under a temporary name and renamed when complete.
-    File {
-        file: AtomicFile,
-        path: PathBuf,
-    },
-    /// A pipe or a device, which is written in place.
-    Stream {
-        file: File,
-        path: PathBuf,
-    },
-    Stdout,
-}
-
-impl Output {
-    fn open(path: PathBuf) -> Result<Self, Error> {
-        if path == Path::new("-") {
-            return Ok(Self::Stdout);
-        }
-        let opened = if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
-            OpenOptions::new().write(true).open(&path).map(|file| Self::Stream { file, path: path.clone() })
-        } else {
-            // Preserve a symlink by replacing its target.
-            let dangling = |_| fs::read_link(&path).map(|target| path.with_file_name("").join(target));
-            let path = fs::canonicalize(&path).or_else(dangling).unwrap_or_else(|_| path.clone());
-            AtomicFile::create(&partial_path(&path), &path, 0o600).map(|file| Self::File { file, path })
-        };
-        opened.map_err(|source| Error::WriteFile { path, source })
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let (written, path) = match self {
-            Self::File { file, path } => (file.write_all(bytes), path),
-            Self::Stream { file, path } => (file.write_all(bytes), path),
-            Self::Stdout => return print_bytes(bytes),
-        };
-        written.map_err(|source| Error::WriteFile { path: path.clone(), source })
-    }
-
-    /// Finishes the output and reports its location and size. For a stream, the report goes to standard error.
-    fn finish(self, size: &str) -> Result<(), Error> {
-        let Self::File { file, path } = self else {
-            note(size);
-            return Ok(());
-        };
-        match file.commit(Durability::ContentSynced) {
-            Ok(()) => print_line(&format!("{}: {size}", path.display())),
-            Err(source) => Err(Error::WriteFile { path, source }),
-        }
-    }
-}
-
-fn partial_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".part");
-    name.into()
-}
-
-/// Reports progress once per second, starting after the first second.
-struct Progress {
-    bytes: u64,
-    last_report: Instant,
-}
-
-impl Progress {
-    fn new() -> Self {
-        Self { bytes: 0, last_report: Instant::now() }
-    }
-
-    fn add(&mut self, bytes: usize) {
-        self.bytes += bytes as u64;
-        if self.last_report.elapsed() >= Duration::from_secs(1) {
-            self.last_report = Instant::now();
-            note(&format!("{} ...", size(i64::try_from(self.bytes).unwrap_or(i64::MAX), 3)));
-        }
-    }
-}
-
-const BACKUP: &str = "back up the swarm";
 const RESTORE: &str = "restore the swarm";
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::symlink;
-
-    use super::*;
-
-    #[test]
-    fn symlinks_and_devices_are_preserved() {
-        let directory = tempfile::tempdir().unwrap();
-        let [file, to_file, to_device] = ["file", "link", "null"].map(|name| directory.path().join(name));
-        fs::write(&file, "old").unwrap();
-        for (target, link) in [(file.as_path(), &to_file), (Path::new("/dev/null"), &to_device)] {
-            symlink(target, link).unwrap();
-            let mut output = Output::open(link.clone()).unwrap();
-            assert_eq!(matches!(output, Output::Stream { .. }), *link == to_device);
-            output.write(b"new").unwrap();
-            output.finish("3B").unwrap();
-            assert!(link.is_symlink());
-        }
-        assert_eq!(fs::read(&file).unwrap(), b"new");
-    }
-}

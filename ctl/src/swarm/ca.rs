@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use shoal_api::types::{ExternalCa, Node, Swarm, SystemInfo};
 use shoal_client::Client;
+use shoal_client::swarm::fetch_swarm;
 use shoal_console::error::{Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print};
 use shoal_syntax::human::counted;
 
-use super::api::fetch;
 use super::settings::{Rotation, send};
 use crate::failure::FlagError;
 use crate::flags::WaitFlags;
@@ -41,7 +41,7 @@ pub(crate) struct CaArgs {
 }
 
 pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
-    let swarm = fetch(client).await?;
+    let swarm = fetch_swarm(client).await?;
     args.check()?;
     if !args.rotate {
         return print_root(&swarm);
@@ -92,7 +92,7 @@ async fn wait(client: &Client, quiet: bool) -> Result<Swarm, Error> {
     let mut last_progress = String::new();
     let mut unchanged_since = Some(Instant::now());
     loop {
-        let swarm = follow.fetch(|| fetch(client)).await?;
+        let swarm = follow.fetch(|| fetch_swarm(client)).await?;
         let nodes: Vec<Node> = follow.fetch(|| client.get("/nodes", "list the nodes").fetch()).await?;
         let done = nodes.iter().filter(|node| node.description.tls_info == swarm.cluster.tls_info).count();
         if !swarm.cluster.root_rotation_in_progress && done == nodes.len() {

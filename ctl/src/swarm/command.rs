@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use shoal_api::types::{LocalNodeState, SystemInfo, UnlockRequest};
 use shoal_client::Client;
+use shoal_client::swarm::{fetch_swarm, fetch_unlock_key};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::input::read_hidden;
 use shoal_console::streams::{note, print, print_line};
 
-use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup::{BackupArgs, RestoreArgs, backup, restore};
 use super::ca::{CaArgs, ca};
 use super::floating::{AddressesArgs, addresses};
@@ -17,6 +17,7 @@ use super::init_join::{InitArgs, JoinArgs, init, join};
 use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
+use super::unlock_text::unlock_text;
 use crate::failure::CommandError;
 use crate::hosts::{CreateArgs, UpgradeArgs, upgrade};
 
@@ -134,7 +135,7 @@ async fn unlock(client: &Client) -> Result<(), Error> {
 
 async fn unlock_key(args: UnlockKeyArgs, client: &Client) -> Result<(), Error> {
     if args.rotate {
-        let swarm = fetch(client).await?.cluster;
+        let swarm = fetch_swarm(client).await?.cluster;
         if !swarm.spec.encryption_config.auto_lock_managers {
             return Err(CommandError::NotAutolocked.into());
         }

@@ -3,12 +3,13 @@
 use clap::Args;
 use shoal_api::types::{InitRequest, JoinRequest, NodeAvailability, SystemInfo};
 use shoal_client::Client;
+use shoal_client::swarm::{fetch_swarm, fetch_unlock_key};
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
 
-use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::settings::SettingsFlags;
 use super::tokens::{JoinRole, join_text};
+use super::unlock_text::unlock_text;
 use crate::flags::enum_value::parse_enum;
 use crate::flags::network_address::{Pool, listen_address};
 
@@ -81,7 +82,7 @@ pub(crate) async fn init(args: InitArgs, client: &Client) -> Result<(), Error> {
     request.spec.encryption_config.auto_lock_managers = args.autolock;
     let node: String = client.post("/swarm/init", "initialize the swarm").json(&request).fetch().await?;
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
-    let swarm = fetch(client).await?;
+    let swarm = fetch_swarm(client).await?;
     print(&join_text(client, &node, JoinRole::Worker, &swarm).await?)?;
     print("To add a manager to this swarm, run 'shoal swarm join-token manager' and follow the instructions.\n\n")?;
     if args.autolock {

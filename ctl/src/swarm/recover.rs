@@ -3,10 +3,10 @@
 use clap::Args;
 use shoal_api::types::{InitRequest, SystemInfo};
 use shoal_client::Client;
+use shoal_client::swarm::fetch_swarm;
 use shoal_console::error::Error;
 use shoal_console::streams::print;
 
-use super::api::fetch;
 use super::tokens::{JoinRole, join_text};
 use crate::failure::CommandError;
 
@@ -37,6 +37,6 @@ pub(crate) async fn recover(args: RecoverArgs, client: &Client) -> Result<(), Er
          Former managers that return become workers, and any changes they made in the meantime are discarded;\n\
          promote them with 'shoal node promote'.\n\n"
     ))?;
-    let swarm = fetch(client).await?;
+    let swarm = fetch_swarm(client).await?;
     print(&join_text(client, &node, JoinRole::Manager, &swarm).await?)
 }

@@ -1,19 +1,20 @@
 //! Swarm-wide settings: the flags that `init` and `update` share, and `shoal swarm update`.
 
 use clap::Args;
-use shoal_api::types::{Driver, SwarmSpec, SystemInfo};
+use shoal_api::types::{SwarmSpec, SystemInfo};
 use shoal_client::Client;
+use shoal_client::swarm::{fetch_swarm, fetch_unlock_key, limited_logs};
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
 use shoal_syntax::label::{
     ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, ROUTE_OPTION_PREFIX, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
 };
 
-use super::api::{fetch, fetch_unlock_key, unlock_text};
 use super::backup_flags::BackupFlags;
 use super::dns_flags::DnsFlags;
 use super::floating::FloatingFlags;
 use super::route_flags::RouteFlags;
+use super::unlock_text::unlock_text;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
 use crate::flags::external_ca::ExternalCaFlag;
 use crate::flags::pair::{Pair, label, to_map};
@@ -121,15 +122,9 @@ impl SettingsFlags {
     }
 }
 
-/// Returns a log driver that keeps three files of this size.
-pub(crate) fn limited_logs(size: &str) -> Driver {
-    let options = [("max-size".to_owned(), size.to_owned()), ("max-file".to_owned(), "3".to_owned())];
-    Driver { name: "json-file".to_owned(), options: options.into() }
-}
-
 /// Runs `shoal swarm update`.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
-    let swarm = fetch(client).await?;
+    let swarm = fetch_swarm(client).await?;
     if to_map(&args.label_add).keys().any(|key| key.starts_with(ROUTE_OPTION_PREFIX)) {
         check_route_defaults(client).await?;
     }

@@ -3,11 +3,11 @@
 use clap::{Args, ValueEnum};
 use shoal_api::types::{Node, Swarm, SystemInfo};
 use shoal_client::Client;
+use shoal_client::swarm::fetch_swarm;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::streams::{print, print_line};
 
-use super::api::fetch;
 use super::settings::{Rotation, send};
 
 #[derive(Args, Debug)]
@@ -48,12 +48,12 @@ impl JoinRole {
 
 pub(crate) async fn join_token(args: JoinTokenArgs, client: &Client) -> Result<(), Error> {
     let role = args.role;
-    let mut swarm = fetch(client).await?;
+    let mut swarm = fetch_swarm(client).await?;
     if args.rotate {
         let (worker, manager) = (role == JoinRole::Worker, role == JoinRole::Manager);
         let rotation = Rotation { worker, manager, ..Rotation::default() };
         send(client, swarm.cluster.version.index, &swarm.cluster.spec, rotation).await?;
-        swarm = fetch(client).await?;
+        swarm = fetch_swarm(client).await?;
         if !args.quiet {
             print(&format!("Successfully rotated {} join token.\n\n", role.as_str()))?;
         }

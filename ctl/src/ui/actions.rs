@@ -16,6 +16,11 @@ use shoal_api::types::{
     Node, NodeAvailability, NodeSpec, PlanRequest, ReleaseOptions, Revision, RollbackRequest, Service, ServiceSpec,
 };
 use shoal_client::Client;
+use shoal_client::dry_run::request_plan;
+use shoal_client::images::{Lookup, pin_image};
+use shoal_client::services::{Credentials, UpdateOptions, fetch, promote, set_replicas, submit};
+use shoal_client::stacks::request_rollback;
+use shoal_client::volume_records::drain_warning;
 use shoal_console::error::Error;
 use shoal_syntax::label::CANARY;
 use shoal_syntax::reason::ErrorCode;
@@ -23,11 +28,7 @@ use shoal_syntax::reference::is_reference;
 
 use super::api::{App, checked_id};
 use super::failure::Failure;
-use crate::dry_run::request_plan;
 use crate::limits::RELEASE_MONITOR;
-use crate::node::drain_warning;
-use crate::service::{Credentials, RegistryFlags, UpdateOptions, fetch, pin_image, promote, set_replicas, submit};
-use crate::stack::request_rollback;
 
 #[derive(Debug, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
@@ -157,7 +158,7 @@ impl Change {
             }
             Action::Image { image, .. } => {
                 checked_image(image)?.clone_into(&mut spec.task_template.container_spec.get_or_insert_default().image);
-                pin_image(client, RegistryFlags::default(), &mut spec).await?;
+                pin_image(client, Lookup::default(), &mut spec).await?;
             }
             Action::Restart { .. } => spec.task_template.force_update += 1,
             Action::Rollback { .. } => {

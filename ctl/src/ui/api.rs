@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use shoal_api::types::{NetworkResource, RouteList, Service, StringMap, VolumeListResponse};
+use shoal_client::stacks::revisions_path;
 use shoal_client::{Call, Client, Filters};
 use shoal_console::error::Error;
 use tokio::sync::{Mutex, Semaphore};
@@ -25,7 +26,6 @@ use super::feed::list_tasks;
 use super::hub::Hub;
 use super::view;
 use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
-use crate::stack::revisions_path;
 
 pub(super) struct App {
     pub(super) client: Client,

@@ -11,16 +11,14 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use shoal_client::Client;
+use shoal_client::services::fetch;
+use shoal_client::{Client, task_logs};
 use shoal_console::error::Error;
 
 use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
 use super::logs::{Entry, Line, LogReader, logs_call};
-use crate::failure::FlagError;
-use crate::flags::log_flags::require_grep;
 use crate::limits::{UI_SEARCH_LINES_MAX, UI_SEARCH_SERVICES_AT_ONCE};
-use crate::service::fetch;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -76,7 +74,7 @@ async fn search_service(client: &Client, service: String, search: &Search) -> Re
     match read(client, &service, search, &mut found).await {
         Ok(()) => {}
         Err(refusal @ Error::Api { status: 400 | 403, .. }) => return Err(refusal.into()),
-        Err(error) if matches!(error.downcast_ref(), Some(FlagError::GrepUnsupported)) => {
+        Err(Error::Unsupported { .. }) => {
             return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, "upgrade the daemon to search logs"));
         }
         Err(error) => found.errors.push(format!("{service}: {}", describe(&error))),
@@ -95,7 +93,9 @@ async fn read(client: &Client, name: &str, search: &Search, found: &mut Found) -
     // Without a pattern, `tail` would be taken before the time range. One more line shows that there are too many.
     call = call.query("grep", if search.grep.is_empty() { "^" } else { &search.grep });
     let response = call.query("tail", (UI_SEARCH_LINES_MAX + 1).to_string()).response().await?;
-    require_grep(&response)?;
+    if !task_logs::is_filtered(&response) {
+        return Err(Error::Unsupported { action: "search the logs" });
+    }
     let mut reader = LogReader::new(response.into_body(), service);
     while let Some(entry) = reader.next().await? {
         match entry {

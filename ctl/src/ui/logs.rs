@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use shoal_api::types::Service;
 use shoal_client::limits::STREAM_LINE_BYTES_MAX;
+use shoal_client::services::fetch;
 use shoal_client::stream::{Channel, Frames, next_chunk};
 use shoal_client::{Call, Client};
 use shoal_console::error::Error;
@@ -18,7 +19,6 @@ use super::api::{App, checked_id};
 use super::failure::{Failure, describe};
 use super::view::{json_line, milliseconds};
 use crate::limits::{UI_LOG_LINES, UI_LOG_LINES_PER_TASK_MAX};
-use crate::service::fetch;
 
 #[derive(Serialize)]
 #[serde(untagged)]

@@ -6,6 +6,7 @@ use shoal_api::types::{
     ClusterVolumeSpec, NodeAvailability, Volume, VolumeForgetResponse, VolumeUpdateRequest, VolumesPruneResponse,
 };
 use shoal_client::Client;
+use shoal_client::nodes::resolve;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::streams::{confirmed, note, print_formatted, print_line};
@@ -14,7 +15,6 @@ use super::create::{CreateArgs, create};
 use super::list::{ListArgs, list};
 use crate::flags::enum_value::parse_enum;
 use crate::flags::pair::{Filter, to_filters};
-use crate::node::resolve;
 use crate::output::Inspection;
 
 #[derive(Debug, Subcommand)]

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join;
+use shoal_client::limits::STABLE_FOR;
+use shoal_client::task_logs::print_task_tail;
 use shoal_console::error::Error;
 use shoal_console::limits::{POLL_INTERVAL, TRANSIENT_ERROR_TIMEOUT};
 use shoal_console::streams::{note, print_line};
@@ -13,11 +15,10 @@ use tokio::time::sleep;
 use super::members::Members;
 use super::volumes::{self, Copier};
 use super::{Originals, containers, services};
-use crate::limits::{CUTOVER_POLL_INTERVAL, CUTOVER_STOP_TIMEOUT, STABLE_FOR};
+use crate::limits::{CUTOVER_POLL_INTERVAL, CUTOVER_STOP_TIMEOUT};
 use crate::migrate::fleet::Fleet;
 use crate::migrate::state::Record;
 use crate::migrate::step::{self, Conflict, Phase, Seen, Step, System};
-use crate::service::print_task_tail;
 
 pub(super) struct Driver<'a> {
     fleet: &'a Fleet,

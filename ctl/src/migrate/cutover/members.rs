@@ -2,6 +2,7 @@
 
 use futures_util::future::try_join_all;
 use shoal_api::types::{ContainerInspect, ContainerSummary, Service, Task, TaskSpec, TaskState};
+use shoal_client::services::is_stopped;
 use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 
@@ -10,7 +11,6 @@ use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::Group;
 use crate::migrate::state::Record;
 use crate::migrate::step::{Phase, Side, System};
-use crate::service::is_stopped;
 
 /// Stops a service in Docker, also a global one, and keeps `docker service scale` from starting it.
 pub(super) const STOP_CONSTRAINT: &str = "node.id==moved-to-shoal";

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use shoal_api::types::{ContainerInspect, Node, NodeAvailability, PublishMode, Service, Task, TaskState};
+use shoal_client::nodes::list_nodes;
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
@@ -14,7 +15,7 @@ use shoal_syntax::label::{SLOTS_ON, STOPPED};
 
 use super::Originals;
 use super::members::{Members, STOP_CONSTRAINT, ServiceMember, daemon, filter, has_stop_constraint, optional};
-use crate::hosts::{list_nodes, wait_until};
+use crate::hosts::wait_until;
 use crate::migrate::fleet::Fleet;
 use crate::migrate::groups::{Group, GroupService, GroupVolume, is_anonymous, volume_names};
 use crate::migrate::step::System;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use shoal_client::Client;
+use shoal_client::images::{pull_image, with_tag};
 use shoal_compose::Stack;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
@@ -12,8 +13,7 @@ use shoal_plan::Names;
 
 use super::options::Progress;
 use crate::flags::pair::variable;
-use crate::image::{pull_image, push_image};
-use crate::service::with_tag;
+use crate::image::push_image;
 use crate::stack::images::image;
 use crate::stack::project::ProjectFlags;
 use crate::stack::{builds, kept_images, select};

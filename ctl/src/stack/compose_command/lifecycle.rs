@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use shoal_api::types::{Service, ServiceSpec, TaskState};
 use shoal_client::Client;
+use shoal_client::services::is_stopped;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
@@ -16,7 +17,6 @@ use shoal_syntax::label::STOPPED;
 
 use super::deployed::{Deployed, not_deployed};
 use super::readiness::{self, Goal};
-use crate::service::is_stopped;
 use crate::stack::containers::{Container, Snapshot, State, has_ended, has_started, is_cron_job};
 use crate::stack::members::stack_services;
 use crate::stack::order::{conditions, stages};

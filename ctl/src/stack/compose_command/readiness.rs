@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{ContainerInspect, Service, Task, TaskState};
 use shoal_client::Client;
+use shoal_client::services::is_stopped;
+use shoal_client::task_logs::print_task_tail;
 use shoal_compose::Stack;
 use shoal_console::error::{Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
@@ -11,7 +13,7 @@ use shoal_console::screen::{Line, Screen};
 use shoal_plan::Names;
 use shoal_syntax::label::POST_START;
 
-use crate::service::{is_stopped, print_task_tail, slot_or_node};
+use crate::service::slot_or_node;
 use crate::stack::containers::{
     Container, Health, Snapshot, State, container_id, exit_code, exit_status, has_started, is_cron_job, stays_ended,
 };

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use shoal_client::Client;
+use shoal_client::services::is_stopped;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, note, print_line};
 use shoal_plan::Names;
 use shoal_plan::down::{Deletes, Down, Target};
 
 use super::deployed::Deployed;
-use crate::service::is_stopped;
 use crate::stack::containers::{Container, Snapshot, State, is_cron_job, stays_ended};
 use crate::stack::down::Removal;
 use crate::stack::members::stack_services;

@@ -1,25 +1,27 @@
-//! Shows the log tail of the task whose failure ended a deployment.
+//! Reads the logs of tasks, such as the tail of one whose failure has ended a deployment.
 
+use hyper::Response;
+use shoal_api::GREP_HEADER;
 use shoal_api::types::{Service, Task, TaskState};
-use shoal_client::stream::{Frames, next_chunk};
-use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 use shoal_console::human::short_id;
 use shoal_console::streams::note;
 
-use super::api::fetch;
 use crate::limits::FAILURE_LOG_LINES;
+use crate::services::fetch;
+use crate::stream::{Frames, next_chunk};
+use crate::{Client, Filters};
 
 /// Prints the last log lines of the service's most recently created failed task. Prints nothing if there are none or
 /// they are unavailable; the failure itself is reported separately.
-pub(super) async fn print_tail(client: &Client, service: &str) {
+pub async fn print_tail(client: &Client, service: &str) {
     if let Ok(Some(task)) = last_failed(client, service).await {
         print_task_tail(client, service, &task.id).await;
     }
 }
 
 /// Like [`print_tail`], for a task that may have been removed.
-pub(crate) async fn print_task_tail(client: &Client, service: &str, task: &str) {
+pub async fn print_task_tail(client: &Client, service: &str, task: &str) {
     let lines = fetch_tail(client, task).await.unwrap_or_default();
     if !lines.is_empty() {
         note(&format!("last log lines of task {} of service {service}:", short_id(task)));
@@ -58,3 +60,8 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
 }
 
 const ACTION: &str = "read the task's logs";
+
+/// Returns whether the daemon confirms that it has applied the parameter `grep` to a request for logs.
+pub fn is_filtered<B>(response: &Response<B>) -> bool {
+    response.headers().contains_key(GREP_HEADER)
+}

@@ -2,19 +2,20 @@
 
 use serde_json::Value;
 use shoal_api::types::ProgressMessage;
-use shoal_client::Call;
-use shoal_client::stream::JsonStream;
 use shoal_console::error::Error;
 use shoal_console::human::size;
 use shoal_console::screen::{Line, Screen};
 
+use crate::Call;
+use crate::stream::JsonStream;
+
 /// Displays a progress stream until it ends. An error in the stream fails the call.
-pub(crate) async fn show_progress(call: Call<'_>, action: &'static str, screen: Screen) -> Result<(), Error> {
+pub async fn show_progress(call: Call<'_>, action: &'static str, screen: Screen) -> Result<(), Error> {
     follow_progress(call, action, screen).await.map(drop)
 }
 
 /// Like [`show_progress`], and returns the last `aux` value, or null.
-pub(super) async fn follow_progress(call: Call<'_>, action: &'static str, mut screen: Screen) -> Result<Value, Error> {
+pub async fn follow_progress(call: Call<'_>, action: &'static str, mut screen: Screen) -> Result<Value, Error> {
     let mut aux = Value::Null;
     let mut stream = JsonStream::new(call.response().await?.into_body(), action);
     while let Some(message) = stream.next::<ProgressMessage>().await? {
@@ -30,12 +31,12 @@ pub(super) async fn follow_progress(call: Call<'_>, action: &'static str, mut sc
 }
 
 /// Returns the error that a message reports.
-pub(super) fn failure(message: &ProgressMessage) -> Option<String> {
+pub fn failure(message: &ProgressMessage) -> Option<String> {
     let detail = message.error_detail.as_ref().map(|detail| detail.message.clone());
     detail.or_else(|| (!message.error.is_empty()).then(|| message.error.clone()))
 }
 
-pub(super) fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> {
+pub fn show(screen: &mut Screen, message: ProgressMessage) -> Result<(), Error> {
     if !message.stream.is_empty() {
         return screen.print_line(message.stream.trim_end_matches('\n'));
     }

@@ -1,11 +1,12 @@
-//! Resolves a node name given on the command line, including `self`.
+//! Finds the nodes of the swarm.
 
-use shoal_api::types::SystemInfo;
-use shoal_client::Client;
+use shoal_api::types::{Node, SystemInfo};
 use shoal_console::error::Error;
 
+use crate::Client;
+
 /// Resolves `self` to the ID of the daemon's own node. Other names are returned unchanged.
-pub(crate) async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
+pub async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
     if name != "self" {
         return Ok(name.to_owned());
     }
@@ -16,4 +17,9 @@ pub(crate) async fn resolve(client: &Client, name: &str) -> Result<String, Error
         return Err(Error::NotFound { kind: "node", name: name.to_owned() });
     }
     Ok(info.swarm.node_id)
+}
+
+/// Lists all nodes of the swarm.
+pub async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
+    client.get("/nodes", "list the nodes").fetch().await
 }

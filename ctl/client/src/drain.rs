@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{FloatingStatus, Node, NodeState, Task, TaskState};
-use shoal_client::{Client, Filters};
 use shoal_console::error::{Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -11,6 +10,7 @@ use shoal_console::streams::note;
 use tokio::time::Instant;
 
 use crate::limits::{FAILURES_MAX, STABLE_FOR};
+use crate::{Client, Filters};
 
 /// The state of a drain at one poll.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct DrainStatus {
 }
 
 /// Polls a node's drain until it completes or is stuck.
-pub(crate) async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<(), Error> {
+pub async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Drain, Screen::Quiet)?;
     let mut last_message = String::new();
     let mut stuck_since = None;

@@ -1,22 +1,24 @@
-//! The API calls that read a service and submit its updated spec.
+//! Reads a service, changes its spec, and submits that.
 
-use shoal_api::types::{Service, ServiceSpec, ServiceUpdateResponse};
-use shoal_client::{Client, registry_auth};
-use shoal_console::error::Error;
+use shoal_api::types::{Service, ServiceMode, ServiceSpec, ServiceUpdateResponse};
+use shoal_console::error::{Diagnosis, EXIT_FAILED, Error};
 use shoal_console::streams::note;
+use shoal_syntax::label;
+
+use crate::{Client, registry_auth};
 
 /// Options for a service update request.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct UpdateOptions {
+pub struct UpdateOptions {
     /// Ask the daemon to roll back to the previous spec.
-    pub(crate) rollback: bool,
-    pub(crate) keep_secrets: bool,
-    pub(crate) credentials: Credentials,
+    pub rollback: bool,
+    pub keep_secrets: bool,
+    pub credentials: Credentials,
 }
 
 /// Which registry credentials the daemon uses for the image from now on.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Credentials {
+pub enum Credentials {
     /// Do not specify any, which leaves them unchanged.
     #[default]
     Unspecified,
@@ -27,23 +29,18 @@ pub(crate) enum Credentials {
 }
 
 /// Fetches a service by name or ID, without inserting defaults.
-pub(crate) async fn fetch(client: &Client, name: &str) -> Result<Service, Error> {
+pub async fn fetch(client: &Client, name: &str) -> Result<Service, Error> {
     client.get(format!("/services/{name}"), "inspect the service").query("insertDefaults", "false").fetch().await
 }
 
 /// Posts a changed spec at the version that was read, and prints the daemon's warnings.
-pub(crate) async fn send(
-    client: &Client,
-    service: &Service,
-    spec: &ServiceSpec,
-    options: UpdateOptions,
-) -> Result<(), Error> {
+pub async fn send(client: &Client, service: &Service, spec: &ServiceSpec, options: UpdateOptions) -> Result<(), Error> {
     submit(client, service, spec, options).await?.iter().for_each(|warning| note(warning));
     Ok(())
 }
 
 /// Like [`send`], but returns the warnings.
-pub(crate) async fn submit(
+pub async fn submit(
     client: &Client,
     service: &Service,
     spec: &ServiceSpec,
@@ -67,7 +64,36 @@ pub(crate) async fn submit(
 }
 
 /// Promotes the canary of the spec that was read.
-pub(crate) async fn promote(client: &Client, service: &Service) -> Result<(), Error> {
+pub async fn promote(client: &Client, service: &Service) -> Result<(), Error> {
     let call = client.post(format!("/shoal/services/{}/promote", service.id), "promote the canary");
     call.query("version", service.version.index.to_string()).done().await.map_err(Error::or_unsupported)
+}
+
+/// Returns whether `shoal compose stop` or `--no-start` has stopped the service.
+pub fn is_stopped(spec: &ServiceSpec) -> bool {
+    label::boolean(&spec.labels, label::STOPPED) == Ok(Some(true))
+}
+
+/// A global service has no number of replicas.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: scale can only be used with replicated or replicated-job mode")]
+pub struct NotScalable(pub String);
+
+impl From<NotScalable> for Error {
+    fn from(error: NotScalable) -> Self {
+        Self::Command(Diagnosis { error: Box::new(error), hint: None, exit_code: EXIT_FAILED })
+    }
+}
+
+/// Sets the replicas of a service, or the completions of a job. `name` is for the error.
+pub fn set_replicas(mode: &mut ServiceMode, name: &str, replicas: u64) -> Result<(), NotScalable> {
+    if mode.global.is_some() || mode.global_job.is_some() {
+        return Err(NotScalable(name.to_owned()));
+    }
+    if let Some(job) = &mut mode.replicated_job {
+        job.total_completions = Some(replicas);
+    } else {
+        mode.replicated.get_or_insert_default().replicas = Some(replicas);
+    }
+    Ok(())
 }

@@ -1,13 +1,13 @@
 //! Reads the managers' volume records for the commands that take a node out of service, and warns about a drain.
 
 use shoal_api::types::{Move, Node, VolumeRecord};
-use shoal_client::Client;
 use shoal_console::error::Error;
 
+use crate::Client;
 use crate::limits::DRAIN_VOLUMES_LISTED_MAX;
 
 /// Returns all records. There are none if the daemon lacks the route (404), or if a manager is too old for it (400).
-pub(crate) async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {
+pub async fn fetch_records(client: &Client, action: &'static str) -> Result<Vec<VolumeRecord>, Error> {
     match client.get("/shoal/volume-records", action).fetch().await {
         Err(Error::Api { status: 400 | 404, .. }) => Ok(Vec::new()),
         result => result,
@@ -15,12 +15,12 @@ pub(crate) async fn fetch_records(client: &Client, action: &'static str) -> Resu
 }
 
 /// Names a record as `VOLUME of TASK`, or as `VOLUME` if it has no user.
-pub(crate) fn describe(record: &VolumeRecord) -> String {
+pub fn describe(record: &VolumeRecord) -> String {
     if record.user.is_empty() { record.name.clone() } else { format!("{} of {}", record.name, record.user) }
 }
 
 /// Names the volumes that are still on a drained node, except for those that `moves` take along.
-pub(crate) async fn drain_warning(client: &Client, node: &Node, moves: &[Move]) -> Option<String> {
+pub async fn drain_warning(client: &Client, node: &Node, moves: &[Move]) -> Option<String> {
     let host = &node.description.hostname;
     let mut records = match fetch_records(client, "list the volume records").await {
         Ok(records) => records,

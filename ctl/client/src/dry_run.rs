@@ -1,0 +1,20 @@
+//! Asks the managers what a change would do.
+
+use serde_json::Value;
+use shoal_api::types::PlanRequest;
+use shoal_console::error::{Error, daemon_text};
+
+use crate::Client;
+
+/// Returns the daemon's plan for a change.
+pub async fn request_plan(client: &Client, request: &PlanRequest) -> Result<Value, Error> {
+    let mut result = client.post("/shoal/plan", "preview the change").json(request).fetch().await;
+    // A manager of an earlier release ignores `Activate`, which leaves an empty request.
+    if let Err(Error::Api { message, .. }) = &mut result
+        && !request.activate.is_empty()
+        && daemon_text::is_empty_plan(message)
+    {
+        *message = "this manager or the leader is too old to plan an activation: upgrade the managers".to_owned();
+    }
+    result
+}
