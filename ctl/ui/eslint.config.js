@@ -15,10 +15,10 @@ const markupSinks = [
 const message = 'Create elements and text nodes instead of parsing markup.';
 
 export default [
-  { ignores: ['src/vendor'] },
+  { ignores: ['page/vendor'] },
   js.configs.recommended,
   {
-    files: ['src/**/*.js'],
+    files: ['page/**/*.js'],
     languageOptions: { globals: globals.browser },
     rules: {
       'no-eval': 'error',

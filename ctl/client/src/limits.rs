@@ -41,3 +41,5 @@ pub(crate) const MOVE_OBSTACLE_WAIT: Duration = Duration::from_secs(15);
 pub const FAILURE_LOG_LINES: usize = 10;
 /// The number of volumes that the warning after a drain names. It counts the rest, and says how to list them.
 pub(crate) const DRAIN_VOLUMES_LISTED_MAX: usize = 20;
+/// How long an atomic release is watched by default once its services are ready.
+pub const RELEASE_MONITOR: Duration = Duration::from_secs(30);

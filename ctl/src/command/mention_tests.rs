@@ -24,7 +24,7 @@ fn every_command_in_the_manual_and_in_messages_exists() {
         let name = file.strip_prefix(ROOT).unwrap().to_string_lossy();
         let is_markdown = name.ends_with(".md");
         let is_test = name.contains("tests/") || name.ends_with("tests.rs");
-        let is_source = name.ends_with(".rs") || name.starts_with("ctl/ui/src/");
+        let is_source = name.ends_with(".rs") || name.starts_with("ctl/ui/page/");
         if is_markdown || (is_source && !is_test) {
             let text = fs::read_to_string(file).unwrap();
             let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();

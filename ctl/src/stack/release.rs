@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use shoal_api::types::{FieldChange, ReleaseOptions, Revision, RevisionState, SystemInfo};
 use shoal_client::Client;
+use shoal_client::limits::RELEASE_MONITOR;
 use shoal_client::stacks::revisions_path;
 use shoal_client::task_logs::print_task_tail;
 use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
-use crate::limits::{FIRST_POLL_INTERVAL, RELEASE_MONITOR};
+use crate::limits::FIRST_POLL_INTERVAL;
 
 /// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
 const KEEP_SECRETS_VERSION: u32 = 12;

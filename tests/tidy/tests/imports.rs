@@ -85,6 +85,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "ctl",
         &[
+            "shoal-ui",
             "shoal-client",
             "shoal-console",
             "shoal-plan",
@@ -97,6 +98,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ctl/console", &["shoal-api", "shoal-syntax", "shoal-values"]),
     ("ctl/client", &["shoal-api", "shoal-console", "shoal-syntax"]),
+    ("ctl/ui", &["shoal-api", "shoal-client", "shoal-compose", "shoal-console", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
-import { scale, steps, ticks } from '../../src/components/chart.js';
+import { scale, steps, ticks } from '../../page/components/chart.js';
 
 it('a missing point or value leaves a gap, and a single point is still drawn', () => {
   const points = Object.entries({ 0: 1, 10: 2, 40: 0, 50: null, 60: 4 }).map(([time, y]) => ({ time: +time, y }));

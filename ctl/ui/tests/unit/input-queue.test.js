@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { it } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 
-import { inputQueue } from '../../src/input-queue.js';
+import { inputQueue } from '../../page/input-queue.js';
 
 const bytes = (length) => ({ bytes: Array(length).fill(255) });
 

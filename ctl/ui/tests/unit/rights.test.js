@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
-import { hasRole, mayAct, maySee } from '../../src/rights.js';
-import { store } from '../../src/store.js';
+import { hasRole, mayAct, maySee } from '../../page/rights.js';
+import { store } from '../../page/store.js';
 
 function signIn(Roles, { Name = 'ada', readOnly = false } = {}) {
   Object.assign(store, { user: { Name, Rights: { Roles } }, session: { readOnly } });

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
-import { condense, historyOf, problemsOf } from '../../src/problems.js';
-import { nodeStatus, rolloutTone, serviceStatus } from '../../src/status.js';
+import { condense, historyOf, problemsOf } from '../../page/problems.js';
+import { nodeStatus, rolloutTone, serviceStatus } from '../../page/status.js';
 import { NOW, node, service } from './objects.js';
 
 const subject = (Kind, Name, fields) => ({ Kind, Name, ID: `id-${Name}`, ...fields });

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
-import { isCanary } from '../../src/status.js';
-import { apply, nodeLabel, readableTaskName } from '../../src/store.js';
+import { isCanary } from '../../page/status.js';
+import { apply, nodeLabel, readableTaskName } from '../../page/store.js';
 import { node, service, task } from './objects.js';
 
 const NOTHING = { nodes: [], services: [], tasks: [], events: [] };

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
-import { advice } from '../../src/advice.js';
-import { relative, shortImage, shortName, timestamp, withLocalTimes } from '../../src/format.js';
-import { commandLine, exactDuration, healthCheck, restartPolicy, updatePolicy } from '../../src/settings.js';
+import { advice } from '../../page/advice.js';
+import { relative, shortImage, shortName, timestamp, withLocalTimes } from '../../page/format.js';
+import { commandLine, exactDuration, healthCheck, restartPolicy, updatePolicy } from '../../page/settings.js';
 import { NOW } from './objects.js';
 
 it('splits advice into sentences, and separates the destructive ones', () => {

@@ -12,13 +12,13 @@ use shoal_api::types::User;
 use tokio::sync::broadcast::{Receiver, Sender};
 use tokio::time::timeout;
 
-use super::model::Model;
-use super::view::Session;
-use crate::limits::{UI_DELTA_LAG_MAX, UI_HEARTBEAT_INTERVAL};
+use crate::limits::{DELTA_LAG_MAX, HEARTBEAT_INTERVAL};
+use crate::model::Model;
+use crate::view::Session;
 
 #[derive(Debug)]
-pub(super) struct Hub {
-    pub(super) session: Session,
+pub(crate) struct Hub {
+    pub(crate) session: Session,
     model: Mutex<Model>,
     lines: Sender<Bytes>,
 }
@@ -31,20 +31,20 @@ struct Subscriber {
 }
 
 impl Hub {
-    pub(super) fn new(session: Session) -> Self {
-        Self { session, model: Mutex::default(), lines: Sender::new(UI_DELTA_LAG_MAX) }
+    pub(crate) fn new(session: Session) -> Self {
+        Self { session, model: Mutex::default(), lines: Sender::new(DELTA_LAG_MAX) }
     }
 
-    pub(super) fn model(&self) -> MutexGuard<'_, Model> {
+    pub(crate) fn model(&self) -> MutexGuard<'_, Model> {
         self.model.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn has_subscribers(&self) -> bool {
+    pub(crate) fn has_subscribers(&self) -> bool {
         self.lines.receiver_count() > 0
     }
 
     /// Sends the model's changes to the browsers. `error` is the reason why the model is not current.
-    pub(super) fn publish(&self, error: Option<String>) {
+    pub(crate) fn publish(&self, error: Option<String>) {
         let mut model = self.model();
         let is_first_load = !model.is_loaded && error.is_none();
         let is_new_status = is_first_load || model.error != error;
@@ -56,7 +56,7 @@ impl Hub {
     }
 
     /// Sends the browsers a new snapshot if the user has changed.
-    pub(super) fn set_user(&self, user: User) {
+    pub(crate) fn set_user(&self, user: User) {
         let mut model = self.model();
         let has_changed = model.user != user;
         model.user = user;
@@ -66,7 +66,7 @@ impl Hub {
     }
 
     /// Returns the lines of `GET /api/stream`.
-    pub(super) fn subscribe(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
+    pub(crate) fn subscribe(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
         let subscriber = Subscriber { lines: self.lines.subscribe(), hub: self, needs_snapshot: true };
         unfold(subscriber, |mut subscriber| async move { Some((subscriber.next().await, subscriber)) })
     }
@@ -78,7 +78,7 @@ impl Subscriber {
             if let Some(snapshot) = self.take_snapshot() {
                 return snapshot;
             }
-            match timeout(UI_HEARTBEAT_INTERVAL, self.lines.recv()).await {
+            match timeout(HEARTBEAT_INTERVAL, self.lines.recv()).await {
                 Ok(Ok(line)) if !self.needs_snapshot => return line,
                 Ok(Ok(_)) if self.hub.model().is_loaded => {}
                 Ok(Err(_lagged)) => self.needs_snapshot = true,
@@ -129,9 +129,9 @@ mod tests {
         hub.publish(None);
         assert!(next(&mut lines).await.starts_with(r#"{"type":"snapshot""#));
 
-        (0..=UI_DELTA_LAG_MAX).for_each(|number| hub.publish(Some(number.to_string())));
+        (0..=DELTA_LAG_MAX).for_each(|number| hub.publish(Some(number.to_string())));
         let text = next(&mut lines).await;
-        assert!(text.starts_with(r#"{"type":"snapshot""#) && text.ends_with(&format!("\"{UI_DELTA_LAG_MAX}\"}}\n")));
+        assert!(text.starts_with(r#"{"type":"snapshot""#) && text.ends_with(&format!("\"{DELTA_LAG_MAX}\"}}\n")));
         hub.publish(None);
         assert_eq!(next(&mut lines).await, "{\"type\":\"status\",\"error\":null}\n");
     }

@@ -1,4 +1,4 @@
-// The JSON that `shoal ui` (ctl/src/ui) exchanges with this page. It is internal: both sides ship in one binary.
+// The JSON that `shoal ui` (ctl/ui/src) exchanges with this page. It is internal: both sides ship in one binary.
 //
 // Times are milliseconds since the Unix epoch, and sizes are bytes. Fields are never absent. A failed request returns
 // an error status with `{"message": "..."}`.

@@ -1,4 +1,4 @@
-//! The objects that the page receives, and their conversion from the daemon's. `ctl/ui/src/types.js` documents the fields.
+//! The objects that the page receives, and their conversion from the daemon's. `ctl/ui/page/types.js` documents the fields.
 //!
 //! Each field is copied by name, which keeps environment variables and the data of configs from the browser.
 
@@ -11,31 +11,31 @@ use shoal_api::types::{
 use shoal_compose::STACK_LABEL;
 
 /// Encodes one line of a stream.
-pub(super) fn json_line(value: &impl Serialize) -> Bytes {
+pub(crate) fn json_line(value: &impl Serialize) -> Bytes {
     let mut line = serde_json::to_vec(value).unwrap_or_default();
     line.push(b'\n');
     line.into()
 }
 
 /// Returns milliseconds since the Unix epoch, or zero for an unset time.
-pub(super) fn milliseconds(time: Timestamp) -> i64 {
+pub(crate) fn milliseconds(time: Timestamp) -> i64 {
     i64::try_from(time.unix_nanos().max(0) / 1_000_000).unwrap_or_default()
 }
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Session {
-    pub(super) connection: String,
-    pub(super) read_only: bool,
-    pub(super) version: &'static str,
+pub(crate) struct Session {
+    pub(crate) connection: String,
+    pub(crate) read_only: bool,
+    pub(crate) version: &'static str,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Node {
-    pub(super) id: String,
+pub(crate) struct Node {
+    pub(crate) id: String,
     hostname: String,
-    pub(super) role: NodeRole,
+    pub(crate) role: NodeRole,
     availability: NodeAvailability,
     state: NodeState,
     message: String,
@@ -87,21 +87,21 @@ impl From<types::Node> for Node {
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Service {
-    pub(super) id: String,
+pub(crate) struct Service {
+    pub(crate) id: String,
     version: u64,
-    pub(super) name: String,
-    pub(super) stack: String,
+    pub(crate) name: String,
+    pub(crate) stack: String,
     image: String,
     previous_image: Option<String>,
-    pub(super) mode: Mode,
+    pub(crate) mode: Mode,
     running: u64,
     desired: u64,
-    pub(super) completed: u64,
+    pub(crate) completed: u64,
     next_run: Option<i64>,
     schedule_status: String,
-    pub(super) update: Option<Update>,
-    pub(super) canary: Option<types::CanaryStatus>,
+    pub(crate) update: Option<Update>,
+    pub(crate) canary: Option<types::CanaryStatus>,
     autoscale: Option<types::AutoscaleStatus>,
     ports: Vec<Port>,
     constraints: Vec<String>,
@@ -117,7 +117,7 @@ pub(super) struct Service {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     Replicated,
     Global,
     ReplicatedJob,
@@ -126,10 +126,10 @@ pub(super) enum Mode {
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Update {
+pub(crate) struct Update {
     state: UpdateState,
     message: String,
-    pub(super) done: usize,
+    pub(crate) done: usize,
     started_at: Option<i64>,
 }
 
@@ -157,7 +157,7 @@ struct Mount {
 
 impl Service {
     /// Returns whether an update or rollback has started and not completed. A canary does not count.
-    pub(super) fn is_updating(&self) -> bool {
+    pub(crate) fn is_updating(&self) -> bool {
         let state = self.update.as_ref().map(|update| update.state);
         self.canary.is_none() && !matches!(state, None | Some(UpdateState::Completed | UpdateState::RollbackCompleted))
     }
@@ -237,7 +237,7 @@ impl Resources {
 /// The parts of a service's spec that only its settings tab needs, and that the stream therefore omits.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     entrypoint: Vec<String>,
     command: Vec<String>,
     health_check: Option<types::HealthConfig>,
@@ -262,23 +262,23 @@ impl From<types::ServiceSpec> for Settings {
 
 #[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Task {
-    pub(super) id: String,
-    pub(super) service: String,
-    pub(super) slot: u64,
-    pub(super) node: String,
-    pub(super) state: TaskState,
-    pub(super) desired: TaskState,
-    pub(super) error: String,
-    pub(super) image: String,
-    pub(super) since: i64,
-    pub(super) created_at: i64,
+pub(crate) struct Task {
+    pub(crate) id: String,
+    pub(crate) service: String,
+    pub(crate) slot: u64,
+    pub(crate) node: String,
+    pub(crate) state: TaskState,
+    pub(crate) desired: TaskState,
+    pub(crate) error: String,
+    pub(crate) image: String,
+    pub(crate) since: i64,
+    pub(crate) created_at: i64,
 }
 
 /// The part of the daemon's task that the page needs. Skipping the rest makes a list of 10,000 much faster to decode.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct TaskRecord {
+pub(crate) struct TaskRecord {
     #[serde(rename = "ID")]
     id: String,
     #[serde(rename = "ServiceID")]
@@ -330,7 +330,7 @@ impl From<TaskRecord> for Task {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Network {
+pub(crate) struct Network {
     id: String,
     name: String,
     driver: String,
@@ -362,7 +362,7 @@ impl From<types::NetworkResource> for Network {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct SecretOrConfig {
+pub(crate) struct SecretOrConfig {
     id: String,
     name: String,
     labels: StringMap,
@@ -372,7 +372,7 @@ pub(super) struct SecretOrConfig {
 /// The daemon's secret or config, without its data.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct SecretOrConfigRecord {
+pub(crate) struct SecretOrConfigRecord {
     #[serde(rename = "ID")]
     id: String,
     created_at: Timestamp,
@@ -394,7 +394,7 @@ impl From<SecretOrConfigRecord> for SecretOrConfig {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct ClusterVolume {
+pub(crate) struct ClusterVolume {
     name: String,
     driver: String,
     group: String,
@@ -403,7 +403,7 @@ pub(super) struct ClusterVolume {
 
 impl ClusterVolume {
     /// Returns `None` for a node's own volume.
-    pub(super) fn new(volume: types::Volume) -> Option<Self> {
+    pub(crate) fn new(volume: types::Volume) -> Option<Self> {
         let spec = volume.cluster_volume?.spec;
         Some(Self { name: volume.name, driver: volume.driver, group: spec.group, availability: spec.availability })
     }

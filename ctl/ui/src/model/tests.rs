@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use shoal_api::types;
 
 use super::*;
-use crate::limits::UI_REFETCH_IDS_MAX;
+use crate::limits::REFETCH_IDS_MAX;
 
 fn event(kind: &str, id: &str, attributes: Value) -> EventMessage {
     let event = json!({"Type": kind, "Action": "update", "Actor": {"ID": id, "Attributes": attributes}});
@@ -83,7 +83,7 @@ fn a_flood_of_task_events_becomes_one_list_of_their_services() {
     let tasks = TaskSelection { ids: ids(&["w"]), services: ids(&["web"]) };
     assert_eq!(model.stale, Stale { nodes: ids(&[]), services: ids(&["web"]), tasks });
 
-    (0..UI_REFETCH_IDS_MAX).for_each(|id| model.observe(event("task", &id.to_string(), json!({"service.id": "web"}))));
+    (0..REFETCH_IDS_MAX).for_each(|id| model.observe(event("task", &id.to_string(), json!({"service.id": "web"}))));
     let selection = model.stale.tasks.clone();
     assert_eq!(json!(selection.filters()), json!({"service": {"web": true}}));
     model.set_tasks(&selection, Vec::new(), &mut Selection::All);

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use shoal_client::Filters;
 
-use crate::limits::UI_REFETCH_IDS_MAX;
+use crate::limits::REFETCH_IDS_MAX;
 
 /// Some or all objects of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Selection {
+pub(crate) enum Selection {
     Ids(BTreeSet<String>),
     All,
 }
@@ -20,28 +20,28 @@ impl Default for Selection {
 }
 
 impl Selection {
-    pub(super) fn insert(&mut self, id: &str) {
+    pub(crate) fn insert(&mut self, id: &str) {
         if let Self::Ids(ids) = self
             && ids.insert(id.to_owned())
-            && ids.len() > UI_REFETCH_IDS_MAX
+            && ids.len() > REFETCH_IDS_MAX
         {
             *self = Self::All;
         }
     }
 
-    pub(super) fn contains(&self, id: &str) -> bool {
+    pub(crate) fn contains(&self, id: &str) -> bool {
         match self {
             Self::Ids(ids) => ids.contains(id),
             Self::All => true,
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         matches!(self, Self::Ids(ids) if ids.is_empty())
     }
 
     /// Returns the list filter `key` for these objects. The daemon reads an empty selection as all of them.
-    pub(super) fn filter(&self, key: &str) -> Filters {
+    pub(crate) fn filter(&self, key: &str) -> Filters {
         match self {
             Self::Ids(ids) => Filters::from([(key.to_owned(), ids.iter().map(|id| (id.clone(), true)).collect())]),
             Self::All => Filters::new(),
@@ -51,31 +51,31 @@ impl Selection {
 
 /// The tasks that match both selections. If a flood of events overflows `ids`, only their services' tasks are listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct TaskSelection {
-    pub(super) ids: Selection,
-    pub(super) services: Selection,
+pub(crate) struct TaskSelection {
+    pub(crate) ids: Selection,
+    pub(crate) services: Selection,
 }
 
 impl TaskSelection {
-    pub(super) fn insert(&mut self, id: &str, service: &str) {
+    pub(crate) fn insert(&mut self, id: &str, service: &str) {
         self.ids.insert(id);
         self.services.insert(service);
     }
 
-    pub(super) fn filters(&self) -> Filters {
+    pub(crate) fn filters(&self) -> Filters {
         self.ids.filter("id").into_iter().chain(self.services.filter("service")).collect()
     }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Stale {
-    pub(super) nodes: Selection,
-    pub(super) services: Selection,
-    pub(super) tasks: TaskSelection,
+pub(crate) struct Stale {
+    pub(crate) nodes: Selection,
+    pub(crate) services: Selection,
+    pub(crate) tasks: TaskSelection,
 }
 
 impl Stale {
-    pub(super) const ALL: Self = Self {
+    pub(crate) const ALL: Self = Self {
         nodes: Selection::All,
         services: Selection::All,
         tasks: TaskSelection { ids: Selection::All, services: Selection::All },

@@ -19,24 +19,24 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::failure::describe;
-use super::hub::Hub;
-use super::stale::{Selection, Stale};
-use super::view::{Node, Service, Task, TaskRecord};
+use crate::failure::describe;
+use crate::hub::Hub;
 use crate::limits::{
-    UI_COALESCE, UI_EVENT_SEED, UI_POLL_INTERVAL, UI_READ_SLOW, UI_READ_TIMEOUT, UI_RELOAD_INTERVAL_MIN,
-    UI_RELOAD_REST_FACTOR, UI_REST_MAX, UI_RETRY_MAX, UI_RETRY_MIN,
+    COALESCE, EVENT_SEED, POLL_INTERVAL, READ_SLOW, READ_TIMEOUT, RELOAD_INTERVAL_MIN, RELOAD_REST_FACTOR, REST_MAX,
+    RETRY_MAX, RETRY_MIN,
 };
+use crate::stale::{Selection, Stale};
+use crate::view::{Node, Service, Task, TaskRecord};
 
 /// Follows the daemon, and reconnects with backoff.
-pub(super) async fn follow(client: Client, hub: Arc<Hub>) -> Infallible {
-    let mut backoff = UI_RETRY_MIN;
+pub(crate) async fn follow(client: Client, hub: Arc<Hub>) -> Infallible {
+    let mut backoff = RETRY_MIN;
     loop {
         let started = Instant::now();
         let Err(error) = follow_once(&client, &hub).await;
         // The daemon ends the stream of a client that lags. That is not worth showing if the next attempt succeeds.
-        if started.elapsed() > UI_RETRY_MAX {
-            backoff = UI_RETRY_MIN;
+        if started.elapsed() > RETRY_MAX {
+            backoff = RETRY_MIN;
         } else {
             hub.publish(Some(describe(&error)));
         }
@@ -59,7 +59,7 @@ async fn subscribe(client: &Client, hub: &Hub) -> Result<JsonStream, Error> {
     let last = hub.model().last_event_time;
     let since = match last.map(|time| time.saturating_add(1)) {
         Some(nanos) => format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000),
-        None => (OffsetDateTime::now_utc() - UI_EVENT_SEED).unix_timestamp().to_string(),
+        None => (OffsetDateTime::now_utc() - EVENT_SEED).unix_timestamp().to_string(),
     };
     // The daemon sends task events only if a `type` filter names them.
     let filters = Filters::from([("type".to_owned(), EVENT_TYPES.map(|kind| (kind.to_owned(), true)).into())]);
@@ -77,11 +77,11 @@ async fn read_events(mut events: JsonStream, hub: Arc<Hub>, wake: Arc<Notify>) -
 
 /// Loads the swarm, and then refetches stale objects until the connection fails.
 async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infallible, Error> {
-    let (mut next_reload, mut next_poll, mut backoff) = (Instant::now(), Instant::now(), UI_RETRY_MIN);
+    let (mut next_reload, mut next_poll, mut backoff) = (Instant::now(), Instant::now(), RETRY_MIN);
     loop {
         let started = Instant::now();
         if started >= next_poll {
-            next_poll = started + UI_POLL_INTERVAL;
+            next_poll = started + POLL_INTERVAL;
             if hub.has_subscribers() {
                 hub.model().mark_polled();
             }
@@ -103,17 +103,17 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
             }
             Err(error) => return Err(error),
         }
-        backoff = UI_RETRY_MIN;
+        backoff = RETRY_MIN;
         let (finished, duration) = (Instant::now(), started.elapsed());
         if is_reload {
-            next_reload = finished + UI_RELOAD_INTERVAL_MIN.max(duration * UI_RELOAD_REST_FACTOR);
+            next_reload = finished + RELOAD_INTERVAL_MIN.max(duration * RELOAD_REST_FACTOR);
         }
         tokio::select! {
-            () = wake.notified() => sleep(UI_COALESCE).await,
+            () = wake.notified() => sleep(COALESCE).await,
             () = sleep_until(next_poll) => {}
         }
         // Rest as long as the requests took, so that a busy swarm's leader does not spend all its time on them.
-        sleep_until(finished + duration.min(UI_REST_MAX)).await;
+        sleep_until(finished + duration.min(REST_MAX)).await;
     }
 }
 
@@ -178,7 +178,7 @@ async fn list_services(client: &Client, selection: &Selection) -> Result<Vec<Ser
     Ok(services)
 }
 
-pub(super) async fn list_tasks(client: &Client, filters: &Filters) -> Result<Vec<Task>, Error> {
+pub(crate) async fn list_tasks(client: &Client, filters: &Filters) -> Result<Vec<Task>, Error> {
     let action = "list the tasks";
     let bytes = client.get("/tasks", action).filters(filters).bytes().await?;
     let records: Vec<TaskRecord> = block_in_place(|| serde_json::from_slice(&bytes))
@@ -189,17 +189,17 @@ pub(super) async fn list_tasks(client: &Client, filters: &Filters) -> Result<Vec
 /// Waits for requests to the daemon. If they are slow, tells the browsers; if they hang, fails.
 async fn patiently<T>(hub: &Hub, requests: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let mut requests = pin!(requests);
-    if let Ok(result) = timeout(UI_READ_SLOW, &mut requests).await {
+    if let Ok(result) = timeout(READ_SLOW, &mut requests).await {
         return result;
     }
     let known = hub.model().error.clone();
     hub.publish(known.or_else(|| Some(NOT_RESPONDING.to_owned())));
-    timeout(UI_READ_TIMEOUT, requests).await.unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))
+    timeout(READ_TIMEOUT, requests).await.unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))
 }
 
 async fn back_off(backoff: &mut Duration) {
     sleep(*backoff).await;
-    *backoff = UI_RETRY_MAX.min(*backoff * 2);
+    *backoff = RETRY_MAX.min(*backoff * 2);
 }
 
 fn stream_error(message: &str) -> Error {

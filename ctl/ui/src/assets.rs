@@ -1,21 +1,21 @@
-//! The page's files, which `build.rs` collects from `ctl/ui/src`.
+//! The page's files, which `build.rs` collects from `ctl/ui/page`.
 
 use axum::extract::Path;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 
-use super::failure::Failure;
+use crate::failure::Failure;
 
 /// The path, content type and content of each file.
 const ASSETS: &[(&str, &str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
-pub(super) async fn asset(Path(path): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn asset(Path(path): Path<String>) -> Result<Response, Failure> {
     file(&path)
 }
 
 /// Answers the requests that match no route. The page chooses its screen from the path.
-pub(super) async fn page(method: Method, uri: Uri) -> Result<Response, Failure> {
+pub(crate) async fn page(method: Method, uri: Uri) -> Result<Response, Failure> {
     if matches!(method, Method::GET | Method::HEAD) && !uri.path().starts_with("/api/") {
         file("index.html")
     } else {

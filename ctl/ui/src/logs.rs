@@ -15,21 +15,21 @@ use shoal_client::stream::{Channel, Frames, next_chunk};
 use shoal_client::{Call, Client};
 use shoal_console::error::Error;
 
-use super::api::{App, checked_id};
-use super::failure::{Failure, describe};
-use super::view::{json_line, milliseconds};
-use crate::limits::{UI_LOG_LINES, UI_LOG_LINES_PER_TASK_MAX};
+use crate::api::{App, checked_id};
+use crate::failure::{Failure, describe};
+use crate::limits::{LOG_LINES, LOG_LINES_PER_TASK_MAX};
+use crate::view::{json_line, milliseconds};
 
 #[derive(Serialize)]
 #[serde(untagged)]
-pub(super) enum Entry {
+pub(crate) enum Entry {
     Line(Line),
     Notice { error: String },
 }
 
 #[derive(Serialize)]
-pub(super) struct Line {
-    pub(super) time: i64,
+pub(crate) struct Line {
+    pub(crate) time: i64,
     task: String,
     /// The task's name without its ID. The daemon sends it only together with the logs of removed tasks.
     name: String,
@@ -38,10 +38,10 @@ pub(super) struct Line {
     text: String,
 }
 
-pub(super) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let service = fetch(&app.client, checked_id(&id)?).await?;
     let tasks = app.hub.model().count_tasks(&service.id);
-    let tail = (UI_LOG_LINES / tasks.max(1)).clamp(1, UI_LOG_LINES_PER_TASK_MAX);
+    let tail = (LOG_LINES / tasks.max(1)).clamp(1, LOG_LINES_PER_TASK_MAX);
     let call = logs_call(&app.client, &service.id).query("tail", tail.to_string()).query("follow", "1");
     let reader = LogReader::new(call.response().await?.into_body(), Some(service));
     app.stream(unfold(Some(reader), |state| async move {
@@ -54,26 +54,26 @@ pub(super) async fn logs(State(app): State<Arc<App>>, Path(id): Path<String>) ->
 }
 
 /// Requests a service's logs in the form that [`LogReader`] expects.
-pub(super) fn logs_call<'a>(client: &'a Client, service: &str) -> Call<'a> {
+pub(crate) fn logs_call<'a>(client: &'a Client, service: &str) -> Call<'a> {
     let call = client.get(format!("/services/{service}/logs"), ACTION);
     call.query("stdout", "1").query("stderr", "1").query("timestamps", "1").query("details", "1")
 }
 
-pub(super) struct LogReader {
+pub(crate) struct LogReader {
     body: Incoming,
     decoder: Decoder,
 }
 
 impl LogReader {
     /// `service` is `None` if it has been removed.
-    pub(super) fn new(body: Incoming, service: Option<Service>) -> Self {
+    pub(crate) fn new(body: Incoming, service: Option<Service>) -> Self {
         let has_tty = service.and_then(|service| service.spec.task_template.container_spec).is_some_and(|it| it.tty);
         let decoder =
             if has_tty { Decoder::Terminal(BytesMut::new()) } else { Decoder::Multiplexed(Frames::default()) };
         Self { body, decoder }
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<Entry>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, Error> {
         loop {
             if let Some((channel, line)) = self.decoder.next()? {
                 return Ok(Some(convert(channel, &String::from_utf8_lossy(&line))));

@@ -15,11 +15,11 @@ use sha2::{Digest, Sha256};
 use shoal_console::error::Error;
 use shoal_syntax::hex;
 
-use super::failure::Failure;
-use crate::limits::UI_LINKS_MAX;
+use crate::failure::Failure;
+use crate::limits::LINKS_MAX;
 
 /// The secrets of one run of the server.
-pub(super) struct Credentials {
+pub(crate) struct Credentials {
     cookie: String,
     key: String,
     salt: String,
@@ -28,15 +28,15 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub(super) fn new() -> Result<Self, Error> {
+    pub(crate) fn new() -> Result<Self, Error> {
         Ok(Self { cookie: random_token()?, key: random_token()?, salt: random_token()?, links: Mutex::default() })
     }
 
     /// Returns the token of a new sign-in link.
-    pub(super) fn new_link(&self) -> Result<String, Error> {
+    pub(crate) fn new_link(&self) -> Result<String, Error> {
         let token = random_token()?;
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-        if links.len() == UI_LINKS_MAX {
+        if links.len() == LINKS_MAX {
             links.pop_front();
         }
         links.push_back(token.clone());
@@ -44,7 +44,7 @@ impl Credentials {
     }
 
     /// Uses up a link. Returns the `Set-Cookie` value and the key, or `None` if the token is used or wrong.
-    pub(super) fn sign_in(&self, token: &str, headers: &HeaderMap) -> Option<(String, &str)> {
+    pub(crate) fn sign_in(&self, token: &str, headers: &HeaderMap) -> Option<(String, &str)> {
         let name = cookie_name(headers)?;
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         let index = links.iter().position(|link| constant_time_eq(link, token))?;
@@ -53,7 +53,7 @@ impl Credentials {
     }
 
     /// Checks that an API request comes from the page, in a browser that is signed in.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Failure> {
+    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Failure> {
         if headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none") {
             return Err(Failure::new(StatusCode::FORBIDDEN, "requests from other sites are not allowed"));
         }
@@ -73,13 +73,13 @@ impl Credentials {
     }
 
     /// Returns a digest of `data`. It is salted, so that a browser cannot use it to guess the data.
-    pub(super) fn fingerprint(&self, data: &str) -> String {
+    pub(crate) fn fingerprint(&self, data: &str) -> String {
         hex::encode(Sha256::new().chain_update(&self.salt).chain_update(data).finalize())
     }
 }
 
 /// Checks that `Host` is a loopback name and that `Origin` is the same host. Any port is allowed, for `ssh -L`.
-pub(super) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Failure> {
+pub(crate) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), Failure> {
     let Some((host, _)) = loopback_host(headers) else {
         return Err(Failure::new(StatusCode::FORBIDDEN, "invalid Host header: use 127.0.0.1, localhost or [::1]"));
     };
@@ -95,7 +95,7 @@ pub(super) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), F
 }
 
 /// Returns whether the browser is loading a link before the user has opened it.
-pub(super) fn is_prefetch(headers: &HeaderMap) -> bool {
+pub(crate) fn is_prefetch(headers: &HeaderMap) -> bool {
     ["sec-purpose", "purpose", "x-purpose", "x-moz"].into_iter().any(|name| headers.contains_key(name))
 }
 
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn only_the_newest_links_work_and_each_works_once() {
         let (credentials, host) = (Credentials::new().unwrap(), headers(&[("host", "localhost:1")]));
-        let links: Vec<String> = (0..=UI_LINKS_MAX).map(|_| credentials.new_link().unwrap()).collect();
+        let links: Vec<String> = (0..=LINKS_MAX).map(|_| credentials.new_link().unwrap()).collect();
         for wrong in ["", &links[0], &links[1][..39]] {
             assert!(credentials.sign_in(wrong, &host).is_none(), "{wrong}");
         }

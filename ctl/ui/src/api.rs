@@ -20,17 +20,17 @@ use shoal_console::error::Error;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
-use super::access::Credentials;
-use super::failure::Failure;
-use super::feed::list_tasks;
-use super::hub::Hub;
-use super::view;
-use crate::limits::{UI_STREAMS_MAX, UI_SURVIVE_AGE_MAX, UI_SURVIVE_REST_FACTOR};
+use crate::access::Credentials;
+use crate::failure::Failure;
+use crate::feed::list_tasks;
+use crate::hub::Hub;
+use crate::limits::{STREAMS_MAX, SURVIVE_AGE_MAX, SURVIVE_REST_FACTOR};
+use crate::view;
 
-pub(super) struct App {
-    pub(super) client: Client,
-    pub(super) hub: Arc<Hub>,
-    pub(super) credentials: Arc<Credentials>,
+pub(crate) struct App {
+    pub(crate) client: Client,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) credentials: Arc<Credentials>,
     streams: Arc<Semaphore>,
     /// The lock is held during an analysis, so that concurrent requests share it.
     survival: Mutex<Option<Survival>>,
@@ -47,12 +47,12 @@ struct Survival {
 }
 
 impl App {
-    pub(super) fn new(client: Client, hub: Arc<Hub>, credentials: Arc<Credentials>) -> Self {
-        Self { client, hub, credentials, streams: Arc::new(Semaphore::new(UI_STREAMS_MAX)), survival: Mutex::default() }
+    pub(crate) fn new(client: Client, hub: Arc<Hub>, credentials: Arc<Credentials>) -> Self {
+        Self { client, hub, credentials, streams: Arc::new(Semaphore::new(STREAMS_MAX)), survival: Mutex::default() }
     }
 
     /// Returns a response that streams JSON lines, unless too many are open.
-    pub(super) fn stream(&self, lines: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, Failure> {
+    pub(crate) fn stream(&self, lines: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, Failure> {
         let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
             Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many open streams: close some of the dashboard's tabs")
         })?;
@@ -65,52 +65,52 @@ impl App {
 }
 
 /// Checks the ID or name of a service or node, so that it cannot select another route of the daemon.
-pub(super) fn checked_id(id: &str) -> Result<&str, Failure> {
+pub(crate) fn checked_id(id: &str) -> Result<&str, Failure> {
     let is_valid = id.starts_with(|first: char| first.is_ascii_alphanumeric())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     if is_valid { Ok(id) } else { Err(Failure::new(StatusCode::BAD_REQUEST, format!("invalid ID {id:?}"))) }
 }
 
-pub(super) async fn stream(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn stream(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     app.stream(Arc::clone(&app.hub).subscribe())
 }
 
-pub(super) async fn tasks(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn tasks(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let filters = Filters::from([("service".to_owned(), [(checked_id(&id)?.to_owned(), true)].into())]);
     Ok(Json(list_tasks(&app.client, &filters).await?).into_response())
 }
 
-pub(super) async fn settings(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn settings(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let call = app.client.get(format!("/services/{}", checked_id(&id)?), "inspect the service");
     let service: Service = call.query("insertDefaults", "true").fetch().await?;
     Ok(Json(view::Settings::from(service.spec)).into_response())
 }
 
-pub(super) async fn explain(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn explain(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let path = format!("/shoal/services/{}/explain", checked_id(&id)?);
     Ok(json(app.client.get(path, "explain the service").bytes().await?))
 }
 
-pub(super) async fn revisions(State(app): State<Arc<App>>, Path(name): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn revisions(State(app): State<Arc<App>>, Path(name): Path<String>) -> Result<Response, Failure> {
     let call = app.client.get(revisions_path(checked_id(&name)?), "list the revisions");
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
-pub(super) async fn endpoints(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn endpoints(State(app): State<Arc<App>>, Path(id): Path<String>) -> Result<Response, Failure> {
     let path = format!("/shoal/services/{}/endpoints", checked_id(&id)?);
     Ok(json(app.client.get(path, "list the endpoints").bytes().await?))
 }
 
-pub(super) async fn networks(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn networks(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let networks: Vec<NetworkResource> = app.client.get("/networks", "list the networks").fetch().await?;
     Ok(Json(networks.into_iter().map(view::Network::from).collect::<Vec<_>>()).into_response())
 }
 
-pub(super) async fn secrets(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn secrets(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     secrets_or_configs(&app.client, "/secrets", "list the secrets").await
 }
 
-pub(super) async fn configs(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn configs(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     secrets_or_configs(&app.client, "/configs", "list the configs").await
 }
 
@@ -119,18 +119,18 @@ async fn secrets_or_configs(client: &Client, path: &str, action: &'static str) -
     Ok(Json(records.into_iter().map(view::SecretOrConfig::from).collect::<Vec<_>>()).into_response())
 }
 
-pub(super) async fn cluster_volumes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn cluster_volumes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let list: VolumeListResponse = app.client.get("/volumes", "list the volumes").fetch().await?;
     Ok(Json(list.volumes.into_iter().filter_map(view::ClusterVolume::new).collect::<Vec<_>>()).into_response())
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct VolumesQuery {
+pub(crate) struct VolumesQuery {
     node: Option<String>,
 }
 
-pub(super) async fn volumes(
+pub(crate) async fn volumes(
     State(app): State<Arc<App>>,
     query: Result<Query<VolumesQuery>, QueryRejection>,
 ) -> Result<Response, Failure> {
@@ -139,7 +139,7 @@ pub(super) async fn volumes(
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
-pub(super) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     match app
         .client
         .get("/shoal/routes", "list the routes")
@@ -153,7 +153,7 @@ pub(super) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Fail
     }
 }
 
-pub(super) async fn protection(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn protection(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     match app.client.get("/shoal/protection", "read the state of backups").bytes().await.map_err(Error::or_unsupported)
     {
         Err(Error::Unsupported { .. }) => Ok(json("[]".into())),
@@ -161,7 +161,7 @@ pub(super) async fn protection(State(app): State<Arc<App>>) -> Result<Response, 
     }
 }
 
-pub(super) async fn problems(
+pub(crate) async fn problems(
     State(app): State<Arc<App>>,
     query: Result<Query<StringMap>, QueryRejection>,
 ) -> Result<Response, Failure> {
@@ -169,7 +169,7 @@ pub(super) async fn problems(
     or_upgrade(call).await
 }
 
-pub(super) async fn history(
+pub(crate) async fn history(
     State(app): State<Arc<App>>,
     query: Result<Query<StringMap>, QueryRejection>,
 ) -> Result<Response, Failure> {
@@ -193,13 +193,13 @@ async fn or_upgrade(call: Call<'_>) -> Result<Response, Failure> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct StatsQuery {
+pub(crate) struct StatsQuery {
     node: Option<String>,
     service: Option<String>,
     tasks: Option<String>,
 }
 
-pub(super) async fn stats(
+pub(crate) async fn stats(
     State(app): State<Arc<App>>,
     query: Result<Query<StatsQuery>, QueryRejection>,
 ) -> Result<Response, Failure> {
@@ -209,11 +209,11 @@ pub(super) async fn stats(
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
-pub(super) async fn users(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn users(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     Ok(json(app.client.get("/shoal/users", "list the users").bytes().await.map_err(Error::or_unsupported)?))
 }
 
-pub(super) async fn audit(
+pub(crate) async fn audit(
     State(app): State<Arc<App>>,
     query: Result<Query<StringMap>, QueryRejection>,
 ) -> Result<Response, Failure> {
@@ -226,17 +226,17 @@ pub(super) async fn audit(
 }
 
 /// Returns the failure analysis. It is expensive for the leader, so a recent result is reused.
-pub(super) async fn survive(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn survive(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let mut cached = app.survival.lock().await;
     let (revision, started) = (app.hub.model().revision(), Instant::now());
     if let Some(last) = &*cached
-        && (started < last.rest_until || (last.revision == revision && last.finished.elapsed() < UI_SURVIVE_AGE_MAX))
+        && (started < last.rest_until || (last.revision == revision && last.finished.elapsed() < SURVIVE_AGE_MAX))
     {
         return Ok(json(last.json.clone()));
     }
     let result = app.client.get("/shoal/survive", "analyze node failures").bytes().await?;
     let finished = Instant::now();
-    let rest_until = finished + (finished - started) * UI_SURVIVE_REST_FACTOR;
+    let rest_until = finished + (finished - started) * SURVIVE_REST_FACTOR;
     *cached = Some(Survival { json: result.clone(), revision, finished, rest_until });
     Ok(json(result))
 }

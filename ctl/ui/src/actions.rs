@@ -18,6 +18,7 @@ use shoal_api::types::{
 use shoal_client::Client;
 use shoal_client::dry_run::request_plan;
 use shoal_client::images::{Lookup, pin_image};
+use shoal_client::limits::RELEASE_MONITOR;
 use shoal_client::services::{Credentials, UpdateOptions, fetch, promote, set_replicas, submit};
 use shoal_client::stacks::request_rollback;
 use shoal_client::volume_records::drain_warning;
@@ -26,13 +27,12 @@ use shoal_syntax::label::CANARY;
 use shoal_syntax::reason::ErrorCode;
 use shoal_syntax::reference::is_reference;
 
-use super::api::{App, checked_id};
-use super::failure::Failure;
-use crate::limits::RELEASE_MONITOR;
+use crate::api::{App, checked_id};
+use crate::failure::Failure;
 
 #[derive(Debug, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
-pub(super) enum Action {
+pub(crate) enum Action {
     Scale {
         service: String,
         replicas: u64,
@@ -64,7 +64,7 @@ pub(super) enum Action {
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Confirmation {
+pub(crate) struct Confirmation {
     token: String,
     #[serde(flatten)]
     action: Action,
@@ -78,7 +78,7 @@ enum Change {
     Stack { target: u64, preview: Box<Revision> },
 }
 
-pub(super) async fn plan(
+pub(crate) async fn plan(
     State(app): State<Arc<App>>,
     body: Result<Json<Action>, JsonRejection>,
 ) -> Result<Json<Value>, Failure> {
@@ -107,7 +107,7 @@ pub(super) async fn plan(
     Ok(Json(json!({ "token": change.token(&app), "plan": plan, "warnings": warnings })))
 }
 
-pub(super) async fn apply(
+pub(crate) async fn apply(
     State(app): State<Arc<App>>,
     body: Result<Json<Confirmation>, JsonRejection>,
 ) -> Result<Json<Value>, Failure> {

@@ -17,29 +17,29 @@ use shoal_spawn::boxed;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use super::access::{check_origin, is_prefetch};
-use super::api::{self, App};
-use super::failure::Failure;
-use super::terminal::{self, Terminals};
-use super::{actions, assets, log_search, logs};
-use crate::limits::{UI_BODY_BYTES_MAX, UI_CONNECTIONS_MAX, UI_HEADER_TIMEOUT, UI_RETRY_MIN};
+use crate::access::{check_origin, is_prefetch};
+use crate::api::{self, App};
+use crate::failure::Failure;
+use crate::limits::{BODY_BYTES_MAX, CONNECTIONS_MAX, HEADER_TIMEOUT, RETRY_MIN};
+use crate::terminal::{self, Terminals};
+use crate::{actions, assets, log_search, logs};
 
-pub(super) async fn serve(listener: TcpListener, app: App) -> Infallible {
+pub(crate) async fn serve(listener: TcpListener, app: App) -> Infallible {
     let router = router(Arc::new(app));
     let mut connections = JoinSet::new();
     loop {
         // The set keeps finished connections until they are joined, so this waits only if all are still open.
-        if connections.len() >= UI_CONNECTIONS_MAX {
+        if connections.len() >= CONNECTIONS_MAX {
             connections.join_next().await;
         }
         let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(UI_RETRY_MIN).await;
+            tokio::time::sleep(RETRY_MIN).await;
             continue;
         };
         let _best_effort = stream.set_nodelay(true);
         let service = TowerToHyperService::new(router.clone());
         let mut builder = http1::Builder::new();
-        builder.timer(TokioTimer::new()).header_read_timeout(UI_HEADER_TIMEOUT);
+        builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         connections.spawn(boxed(builder.serve_connection(TokioIo::new(stream), service)));
     }
 }
@@ -75,7 +75,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/api/apply", post(actions::apply))
         .fallback(assets::page)
         .layer(Extension(Arc::new(Terminals::new())))
-        .layer(DefaultBodyLimit::max(UI_BODY_BYTES_MAX))
+        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn_with_state(Arc::clone(&app), guard))
         .with_state(app)
 }

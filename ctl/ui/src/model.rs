@@ -10,13 +10,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use shoal_api::types::{EventMessage, NodeRole, TaskState, User};
 
-use super::history::{Event, History};
-use super::stale::{Selection, Stale, TaskSelection};
-use super::view::{Mode, Node, Service, Session, Task, json_line};
-use crate::limits::UI_POLLED_TASKS_MAX;
+use crate::history::{Event, History};
+use crate::limits::POLLED_TASKS_MAX;
+use crate::stale::{Selection, Stale, TaskSelection};
+use crate::view::{Mode, Node, Service, Session, Task, json_line};
 
 #[derive(Debug, Default)]
-pub(super) struct Model {
+pub(crate) struct Model {
     nodes: Table<Node>,
     services: Table<Service>,
     tasks: Table<Task>,
@@ -24,14 +24,14 @@ pub(super) struct Model {
     /// The sequence of the last event that was part of a delta.
     sent_sequence: u64,
     revision: u64,
-    pub(super) stale: Stale,
-    pub(super) user: User,
+    pub(crate) stale: Stale,
+    pub(crate) user: User,
     /// The time of the newest event, in nanoseconds since the Unix epoch.
-    pub(super) last_event_time: Option<i64>,
+    pub(crate) last_event_time: Option<i64>,
     /// Whether the swarm has been read completely at least once.
-    pub(super) is_loaded: bool,
+    pub(crate) is_loaded: bool,
     /// The reason why the daemon cannot be read.
-    pub(super) error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 #[derive(Debug)]
@@ -77,7 +77,7 @@ struct Removed {
 
 impl Model {
     /// Records an event, and marks the objects that it may have changed.
-    pub(super) fn observe(&mut self, event: EventMessage) {
+    pub(crate) fn observe(&mut self, event: EventMessage) {
         let (id, attributes) = (&event.actor.id, &event.actor.attributes);
         match (event.kind.as_str(), attributes.get("service.id")) {
             ("node", _) => {
@@ -109,7 +109,7 @@ impl Model {
 
     /// Marks what can change without an event: the leader's view of the other managers, the evidence of canaries, and
     /// the error and readiness of the newest tasks that are not running yet.
-    pub(super) fn mark_polled(&mut self) {
+    pub(crate) fn mark_polled(&mut self) {
         let managers: Vec<&Node> = self.nodes.objects.values().filter(|node| node.role == NodeRole::Manager).collect();
         if managers.len() > 1 {
             managers.into_iter().for_each(|node| self.stale.nodes.insert(&node.id));
@@ -120,23 +120,23 @@ impl Model {
         let mut waiting: Vec<&Task> =
             self.tasks.objects.values().filter(|task| task.state < TaskState::Running).collect();
         waiting.sort_by_key(|task| Reverse(task.since));
-        waiting.into_iter().take(UI_POLLED_TASKS_MAX).for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
+        waiting.into_iter().take(POLLED_TASKS_MAX).for_each(|task| self.stale.tasks.insert(&task.id, &task.service));
     }
 
     /// Replaces the selected nodes with the listed ones.
-    pub(super) fn set_nodes(&mut self, selection: &Selection, nodes: Vec<Node>) {
+    pub(crate) fn set_nodes(&mut self, selection: &Selection, nodes: Vec<Node>) {
         self.nodes.replace(|node| selection.contains(&node.id), nodes.into_iter().map(|node| (node.id.clone(), node)));
     }
 
     /// Replaces the selected services with the listed ones.
-    pub(super) fn set_services(&mut self, selection: &Selection, services: Vec<Service>) {
+    pub(crate) fn set_services(&mut self, selection: &Selection, services: Vec<Service>) {
         let listed = services.into_iter().map(|service| (service.id.clone(), service));
         self.services.replace(|service| selection.contains(&service.id), listed);
     }
 
     /// Replaces the selected tasks with the listed ones that should run or still run. Adds the services of changed tasks
     /// to `services`, because their counts may have changed too.
-    pub(super) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
+    pub(crate) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
         let kept = tasks.into_iter().filter(|task| task.state.min(task.desired) <= TaskState::Running);
         let is_selected = |task: &Task| selection.ids.contains(&task.id) && selection.services.contains(&task.service);
         self.tasks.replace(is_selected, kept.map(|task| (task.id.clone(), task)));
@@ -145,23 +145,23 @@ impl Model {
     }
 
     /// Returns a number that increases whenever a node, service or task has changed.
-    pub(super) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.revision
     }
 
     /// Counts the current tasks of a service, and the completed ones of a job.
-    pub(super) fn count_tasks(&self, service: &str) -> usize {
+    pub(crate) fn count_tasks(&self, service: &str) -> usize {
         let completed = self.services.objects.get(service).map_or(0, |service| service.completed);
         self.tasks.objects.values().filter(|task| task.service == service).count() + completed as usize
     }
 
     /// Returns the names of a stack's services.
-    pub(super) fn services_of(&self, stack: &str) -> Vec<String> {
+    pub(crate) fn services_of(&self, stack: &str) -> Vec<String> {
         self.services.objects.values().filter(|service| service.stack == stack).map(|it| it.name.clone()).collect()
     }
 
     /// Encodes the whole model, except for the events that the next delta will have.
-    pub(super) fn snapshot(&self, session: &Session) -> Bytes {
+    pub(crate) fn snapshot(&self, session: &Session) -> Bytes {
         let objects = Objects {
             nodes: self.nodes.objects.values().collect(),
             services: self.services.objects.values().collect(),
@@ -172,7 +172,7 @@ impl Model {
     }
 
     /// Encodes the changes since the last delta, if there are any.
-    pub(super) fn take_delta(&mut self) -> Option<Bytes> {
+    pub(crate) fn take_delta(&mut self) -> Option<Bytes> {
         let is_same =
             self.nodes.changed.is_empty() && self.services.changed.is_empty() && self.tasks.changed.is_empty();
         let after = std::mem::replace(&mut self.sent_sequence, self.history.last_sequence());
@@ -188,7 +188,7 @@ impl Model {
         }))
     }
 
-    pub(super) fn status(&self) -> Bytes {
+    pub(crate) fn status(&self) -> Bytes {
         json_line(&Message::Status { error: self.error.as_deref() })
     }
 }

@@ -15,14 +15,14 @@ use shoal_client::services::fetch;
 use shoal_client::{Client, task_logs};
 use shoal_console::error::Error;
 
-use super::api::{App, checked_id};
-use super::failure::{Failure, describe};
-use super::logs::{Entry, Line, LogReader, logs_call};
-use crate::limits::{UI_SEARCH_LINES_MAX, UI_SEARCH_SERVICES_AT_ONCE};
+use crate::api::{App, checked_id};
+use crate::failure::{Failure, describe};
+use crate::limits::{SEARCH_LINES_MAX, SEARCH_SERVICES_AT_ONCE};
+use crate::logs::{Entry, Line, LogReader, logs_call};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Search {
+pub(crate) struct Search {
     service: Option<String>,
     stack: Option<String>,
     /// Unix seconds, like `until`.
@@ -42,7 +42,7 @@ struct Found {
     errors: Vec<String>,
 }
 
-pub(super) async fn search(
+pub(crate) async fn search(
     State(app): State<Arc<App>>,
     query: Result<Query<Search>, QueryRejection>,
 ) -> Result<Response, Failure> {
@@ -60,7 +60,7 @@ pub(super) async fn search(
     }
 
     let searches = stream::iter(services).map(|service| search_service(&app.client, service, &search));
-    let mut results = searches.buffer_unordered(UI_SEARCH_SERVICES_AT_ONCE);
+    let mut results = searches.buffer_unordered(SEARCH_SERVICES_AT_ONCE);
     let mut all = Found::default();
     while let Some(found) = results.next().await {
         all.merge(found?);
@@ -92,7 +92,7 @@ async fn read(client: &Client, name: &str, search: &Search, found: &mut Found) -
     call = call.query("since", search.since.to_string()).query_if("until", search.until.map(|time| time.to_string()));
     // Without a pattern, `tail` would be taken before the time range. One more line shows that there are too many.
     call = call.query("grep", if search.grep.is_empty() { "^" } else { &search.grep });
-    let response = call.query("tail", (UI_SEARCH_LINES_MAX + 1).to_string()).response().await?;
+    let response = call.query("tail", (SEARCH_LINES_MAX + 1).to_string()).response().await?;
     if !task_logs::is_filtered(&response) {
         return Err(Error::Unsupported { action: "search the logs" });
     }
@@ -121,7 +121,7 @@ impl Found {
     }
 
     fn trim(&mut self) {
-        self.is_truncated |= self.lines.len() > UI_SEARCH_LINES_MAX;
-        self.lines.drain(..self.lines.len().saturating_sub(UI_SEARCH_LINES_MAX));
+        self.is_truncated |= self.lines.len() > SEARCH_LINES_MAX;
+        self.lines.drain(..self.lines.len().saturating_sub(SEARCH_LINES_MAX));
     }
 }

@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use serde::Serialize;
 use shoal_api::types::{EventMessage, StringMap};
 
-use crate::limits::UI_EVENTS_MAX;
+use crate::limits::EVENTS_MAX;
 
 #[derive(Debug, Serialize)]
-pub(super) struct Event {
+pub(crate) struct Event {
     sequence: u64,
     time: i64,
     #[serde(rename = "type")]
@@ -21,14 +21,14 @@ pub(super) struct Event {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(crate) struct History {
     frequent: VecDeque<Event>,
     rare: VecDeque<Event>,
     last_sequence: u64,
 }
 
 impl History {
-    pub(super) fn record(&mut self, event: EventMessage) {
+    pub(crate) fn record(&mut self, event: EventMessage) {
         if is_routine(&event) {
             return;
         }
@@ -45,18 +45,18 @@ impl History {
             name: attributes.remove("name").unwrap_or_default(),
             attributes,
         });
-        if self.frequent.len() + self.rare.len() > UI_EVENTS_MAX {
+        if self.frequent.len() + self.rare.len() > EVENTS_MAX {
             let longer = if self.frequent.len() > self.rare.len() { &mut self.frequent } else { &mut self.rare };
             longer.pop_front();
         }
     }
 
-    pub(super) fn last_sequence(&self) -> u64 {
+    pub(crate) fn last_sequence(&self) -> u64 {
         self.last_sequence
     }
 
     /// Returns the events whose sequence is greater than `after` and at most `last`, oldest first.
-    pub(super) fn between(&self, after: u64, last: u64) -> Vec<&Event> {
+    pub(crate) fn between(&self, after: u64, last: u64) -> Vec<&Event> {
         let all = self.frequent.iter().chain(&self.rare);
         let mut events: Vec<&Event> = all.filter(|event| after < event.sequence && event.sequence <= last).collect();
         events.sort_by_key(|event| event.sequence);
@@ -110,9 +110,9 @@ mod tests {
     fn task_events_do_not_displace_the_others() {
         let mut history = History::default();
         history.record(event("node", "update", ("state.new", "down")));
-        (0..2 * UI_EVENTS_MAX).for_each(|_| history.record(event("task", "update", ("state.new", "running"))));
+        (0..2 * EVENTS_MAX).for_each(|_| history.record(event("task", "update", ("state.new", "running"))));
         let events = history.between(0, u64::MAX);
-        assert_eq!((events.len(), events[0].kind.as_str()), (UI_EVENTS_MAX, "node"));
+        assert_eq!((events.len(), events[0].kind.as_str()), (EVENTS_MAX, "node"));
         assert_eq!(events.last().unwrap().sequence, history.last_sequence());
     }
 }

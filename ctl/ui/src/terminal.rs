@@ -28,23 +28,23 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHal
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::api::{App, checked_id};
-use super::failure::Failure;
-use super::view::json_line;
-use crate::limits::{UI_HEARTBEAT_INTERVAL, UI_READ_TIMEOUT, UI_TERMINAL_GREETING_BYTES_MAX, UI_TERMINALS_MAX};
+use crate::api::{App, checked_id};
+use crate::failure::Failure;
+use crate::limits::{HEARTBEAT_INTERVAL, READ_TIMEOUT, TERMINAL_GREETING_BYTES_MAX, TERMINALS_MAX};
+use crate::view::json_line;
 
 type Connection = TokioIo<Upgraded>;
 type Stdin = Mutex<WriteHalf<Connection>>;
 
-pub(super) struct Terminals {
+pub(crate) struct Terminals {
     slots: Arc<Semaphore>,
     /// By exec ID.
     inputs: Mutex<BTreeMap<String, Weak<Stdin>>>,
 }
 
 impl Terminals {
-    pub(super) fn new() -> Self {
-        Self { slots: Arc::new(Semaphore::new(UI_TERMINALS_MAX)), inputs: Mutex::default() }
+    pub(crate) fn new() -> Self {
+        Self { slots: Arc::new(Semaphore::new(TERMINALS_MAX)), inputs: Mutex::default() }
     }
 }
 
@@ -58,19 +58,19 @@ struct Shell {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Size {
+pub(crate) struct Size {
     rows: u16,
     columns: u16,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Input {
+pub(crate) enum Input {
     Bytes(Vec<u8>),
     Size(Size),
 }
 
-pub(super) async fn open(
+pub(crate) async fn open(
     State(app): State<Arc<App>>,
     Extension(terminals): Extension<Arc<Terminals>>,
     Path(task): Path<String>,
@@ -86,7 +86,7 @@ pub(super) async fn open(
     };
     // Spawned, so that the watchdog starts even if the browser cancels this request.
     let start = Shell::start(app.client.clone(), container.container_id, size, slot);
-    let Ok(Ok(started)) = shoal_spawn::spawn(timeout(UI_READ_TIMEOUT, start)).await else {
+    let Ok(Ok(started)) = shoal_spawn::spawn(timeout(READ_TIMEOUT, start)).await else {
         return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "the shell did not start in time"));
     };
     let shell = started?;
@@ -98,7 +98,7 @@ pub(super) async fn open(
     app.stream(iter([first]).chain(output))
 }
 
-pub(super) async fn input(
+pub(crate) async fn input(
     State(app): State<Arc<App>>,
     Extension(terminals): Extension<Arc<Terminals>>,
     Path(id): Path<String>,
@@ -127,7 +127,7 @@ impl Shell {
         let (output, stdin) = tokio::io::split(connection);
         let mut output = BufReader::new(output);
         let mut greeting = String::new();
-        (&mut output).take(UI_TERMINAL_GREETING_BYTES_MAX).read_line(&mut greeting).await.map_err(disconnected)?;
+        (&mut output).take(TERMINAL_GREETING_BYTES_MAX).read_line(&mut greeting).await.map_err(disconnected)?;
         let Ok(pid) = greeting.trim().parse::<u32>() else {
             return Err(Failure::new(StatusCode::CONFLICT, format!("cannot run sh in the task: {}", greeting.trim())));
         };
@@ -137,7 +137,7 @@ impl Shell {
 
     /// Returns the next output, or an empty line after a silence, so that a dead connection to the browser fails.
     async fn next_line(&mut self) -> Option<Bytes> {
-        let Ok(read) = timeout(UI_HEARTBEAT_INTERVAL, self.output.fill_buf()).await else {
+        let Ok(read) = timeout(HEARTBEAT_INTERVAL, self.output.fill_buf()).await else {
             return Some(Bytes::from_static(b"\n"));
         };
         let bytes = read.ok().filter(|bytes| !bytes.is_empty())?;

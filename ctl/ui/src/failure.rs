@@ -10,13 +10,13 @@ use serde_json::json;
 use shoal_console::error::{Error, reason};
 
 #[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) status: StatusCode,
+pub(crate) struct Failure {
+    pub(crate) status: StatusCode,
     message: String,
 }
 
 impl Failure {
-    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self { status, message: message.into() }
     }
 }
@@ -54,7 +54,7 @@ impl From<QueryRejection> for Failure {
 }
 
 /// Returns the daemon's own message, or else the error with its causes.
-pub(super) fn describe(error: &Error) -> String {
+pub(crate) fn describe(error: &Error) -> String {
     if let Error::Api { message, .. } | Error::Stream { message, .. } = error {
         return message.clone();
     }
