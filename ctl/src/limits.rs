@@ -23,8 +23,6 @@ pub(crate) const SPEC_BYTES_MAX: u64 = 4 << 20;
 
 /// The maximum number of `include` and `extends` references that are resolved for one stack.
 pub(crate) const STACK_REFERENCES_MAX: usize = 10_000;
-/// The alternatives of a rule, and the middlewares of a router, that `route import` reads. Both can grow exponentially.
-pub(crate) const TRAEFIK_ITEMS_MAX: usize = 256;
 /// The number of ports that are listed one by one, as Docker does. Longer lists are collapsed into ranges.
 pub(crate) const PORTS_LISTED_MAX: usize = 16;
 /// How long `shoal doctor` waits for a ping. A socket that systemd or the keeper holds accepts connections while the

@@ -85,6 +85,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "ctl",
         &[
+            "shoal-traefik",
             "shoal-ui",
             "shoal-client",
             "shoal-console",
@@ -99,6 +100,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("ctl/console", &["shoal-api", "shoal-syntax", "shoal-values"]),
     ("ctl/client", &["shoal-api", "shoal-console", "shoal-syntax"]),
     ("ctl/ui", &["shoal-api", "shoal-client", "shoal-compose", "shoal-console", "shoal-syntax"]),
+    ("ctl/traefik", &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),
@@ -115,7 +117,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 const WITHOUT_IO: &[&str] = &["proto", "proto/template", "proto/syntax"];
 
 /// The sans-I/O cores, which may not use those crates either.
-const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values", "ctl/compose", "ctl/plan"];
+const CORES: &[&str] = &["manager/core", "worker/core", "ctl/values", "ctl/compose", "ctl/plan", "ctl/traefik"];
 
 /// Crates that the sans-I/O cores may not depend on, mostly because they have side effects.
 const BANNED_IN_CORES: &[&str] = &["tokio", "tonic", "hyper", "nix", "rustix", "libc", "rand", "time", "anyhow"];

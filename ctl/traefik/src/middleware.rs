@@ -2,8 +2,10 @@
 
 use shoal_syntax::label::{self, ROUTE_OPTION_PREFIX};
 
-use super::config::{Config, Settings, check_known, is_true, list, section};
-use super::rule::Term;
+use crate::config::Config;
+use crate::obstacle::Obstacle;
+use crate::rule::Term;
+use crate::settings::{Settings, check_known, is_true, list, section};
 
 /// The settings of `headers` that set a response header, with the value for `true`. A later one replaces an earlier one.
 const HEADERS: [(&str, &str, &str); 11] = [
@@ -23,26 +25,26 @@ const HEADERS: [(&str, &str, &str); 11] = [
 /// The headers that Traefik's users set, and that the managers would refuse.
 const FIXED: [&str; 5] = ["connection", "content-length", "keep-alive", "transfer-encoding", "upgrade"];
 
-pub(super) struct Route {
-    pub(super) term: Term,
-    pub(super) is_tls: bool,
+pub(crate) struct Route {
+    pub(crate) term: Term,
+    pub(crate) is_tls: bool,
     /// What the middlewares have made of the route's path.
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
     /// By label, without a selector.
-    pub(super) options: Settings,
+    pub(crate) options: Settings,
     /// Where the meaning differs, and what the user must do.
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Route {
-    pub(super) fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<(), Obstacle> {
         match self.options.insert(key.to_owned(), value.to_owned()) {
-            Some(earlier) if earlier != value => Err(format!("a route can have only one {key}")),
+            Some(earlier) if earlier != value => Err(Obstacle(format!("a route can have only one {key}"))),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn apply(&mut self, name: &str, settings: &Settings, config: &Config) -> Result<(), String> {
+    pub(crate) fn apply(&mut self, name: &str, settings: &Settings, config: &Config) -> Result<(), Obstacle> {
         let kind = settings.keys().next().and_then(|key| key.split('.').next()).unwrap_or_default();
         check_known(settings, kind)?;
         let own = section(settings, &format!("{kind}."));
@@ -92,16 +94,16 @@ impl Route {
                 known("attempts initialinterval")
             }
             "stripprefix" => known("prefixes forceslash").and_then(|()| self.strip_prefix(&own)),
-            _ => Err(format!("Shoal has no equivalent of this {kind}")),
+            _ => Err(Obstacle(format!("Shoal has no equivalent of this {kind}"))),
         }
     }
 
-    pub(super) fn note(&mut self, text: &str) {
+    pub(crate) fn note(&mut self, text: &str) {
         self.notes.push(text.to_owned());
     }
 
     /// Returns whether the route's requests have the prefix `from`.
-    fn replace_prefix(&mut self, from: &str, to: &str) -> Result<bool, String> {
+    fn replace_prefix(&mut self, from: &str, to: &str) -> Result<bool, Obstacle> {
         let from = from.trim_end_matches('/');
         match self.prefix.strip_prefix(from) {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => {
@@ -109,11 +111,11 @@ impl Route {
                 Ok(true)
             }
             None if !from.starts_with(&format!("{}/", self.prefix)) => Ok(false),
-            _ => Err(format!("{from} is not the router's path: give it a router with that PathPrefix")),
+            _ => Err(Obstacle(format!("{from} is not the router's path: give it a router with that PathPrefix"))),
         }
     }
 
-    fn strip_prefix(&mut self, own: &Settings) -> Result<(), String> {
+    fn strip_prefix(&mut self, own: &Settings) -> Result<(), Obstacle> {
         for prefix in list(own.get("prefixes")) {
             if !self.replace_prefix(&prefix, "")? {
                 continue;
@@ -126,14 +128,14 @@ impl Route {
         Ok(())
     }
 
-    fn basic_auth(&mut self, name: &str, own: &Settings, config: &Config) -> Result<(), String> {
+    fn basic_auth(&mut self, name: &str, own: &Settings, config: &Config) -> Result<(), Obstacle> {
         let secret = secret_name(name);
         for ((_, other), definition) in &config.definitions {
             let users = section(&definition.settings, "basicauth.");
             if !users.is_empty() && users != *own && secret_name(other) == secret {
-                return Err(format!(
+                return Err(Obstacle(format!(
                     "the users of another middleware would have the same secret, {secret}: rename one"
-                ));
+                )));
             }
         }
         let name = name.split('@').next().unwrap_or(name).to_lowercase();
@@ -146,9 +148,9 @@ impl Route {
         self.set(label::ROUTE_BASIC_AUTH, &secret)
     }
 
-    fn forward_auth(&mut self, own: &Settings, config: &Config) -> Result<(), String> {
+    fn forward_auth(&mut self, own: &Settings, config: &Config) -> Result<(), Obstacle> {
         if self.prefix != self.term.path {
-            return Err("Shoal asks the sign-in service before it changes the path".to_owned());
+            return Err("Shoal asks the sign-in service before it changes the path".into());
         }
         let outside = "Shoal asks only a service of the swarm, at an address such as http://authelia:9091/PATH";
         let address = own.get("address").and_then(|address| address.strip_prefix("http://")).ok_or(outside)?;
@@ -157,7 +159,7 @@ impl Route {
         let name = match config.service_named(host).map(|index| &config.services[index]) {
             Some(service) if service.is_own => &service.key,
             Some(service) => &service.name,
-            None if host.contains('.') || host == "localhost" => return Err(outside.to_owned()),
+            None if host.contains('.') || host == "localhost" => return Err(outside.into()),
             None => host,
         };
         self.note("The sign-in service gets no header that a middleware sets, and none from an untrusted proxy.");
@@ -168,7 +170,7 @@ impl Route {
         self.set(label::ROUTE_FORWARD_AUTH, &format!("{name}:{port}{target}"))
     }
 
-    fn rate_limit(&mut self, own: &Settings) -> Result<(), String> {
+    fn rate_limit(&mut self, own: &Settings) -> Result<(), Obstacle> {
         let Some(average) = own.get("average").filter(|average| *average != "0") else { return Ok(()) };
         let period = own.get("period").map_or("1s", String::as_str);
         let unit = if period.ends_with(|last: char| last.is_ascii_digit()) { "s" } else { "" };
@@ -177,22 +179,22 @@ impl Route {
         self.set(label::ROUTE_RATE_BURST, own.get("burst").filter(|burst| *burst != "0").map_or("1", String::as_str))
     }
 
-    fn redirect(&mut self, own: &Settings) -> Result<(), String> {
+    fn redirect(&mut self, own: &Settings) -> Result<(), Obstacle> {
         let (regex, replacement) = own.get("regex").zip(own.get("replacement")).ok_or(PATTERN)?;
         let (from, to) = literal_prefixes(&regex.trim_start_matches('^').replacen("https?", "https", 1), replacement)?;
         let scheme = if self.is_tls || regex.contains("https?") { "https" } else { "http" };
         if !from.starts_with("http") || self.term.host.starts_with('*') {
-            return Err(PATTERN.to_owned());
+            return Err(PATTERN.into());
         }
         let url = format!("{scheme}://{}{}/", self.term.host, self.prefix);
         let Some(rest) = url.strip_prefix(&from) else {
-            return if from.starts_with(&url) { Err(PATTERN.to_owned()) } else { Ok(()) };
+            return if from.starts_with(&url) { Err(PATTERN.into()) } else { Ok(()) };
         };
         let status = if own.get("permanent").is_some_and(|value| is_true(value)) { 301 } else { 302 };
         self.set(label::ROUTE_REDIRECT_TO, &format!("{status} {}/*", format!("{to}{rest}").trim_end_matches('/')))
     }
 
-    fn headers(&mut self, mut own: Settings) -> Result<(), String> {
+    fn headers(&mut self, mut own: Settings) -> Result<(), Obstacle> {
         own.retain(|key, value| key.contains('.') || !matches!(value.as_str(), "false" | ""));
         let mut response = Settings::new();
         for (key, name, fixed) in HEADERS {
@@ -210,7 +212,7 @@ impl Route {
         response.extend(section(&own, "customresponseheaders."));
         let request = section(&own, "customrequestheaders.");
         if let Some(name) = response.keys().chain(request.keys()).find(|name| FIXED.contains(&name.as_str())) {
-            return Err(format!("only the proxy can set the header {name}"));
+            return Err(Obstacle(format!("only the proxy can set the header {name}")));
         }
         // The first middleware is the last to see a response.
         for (name, value) in response {
@@ -236,14 +238,14 @@ fn secret_name(middleware: &str) -> String {
 const PATTERN: &str = "Shoal has no patterns, and only ^PREFIX(.*) with OTHER${1} for a whole route is converted";
 
 /// Reads a pattern and its replacement that only exchange one prefix for another.
-fn literal_prefixes(regex: &str, replacement: &str) -> Result<(String, String), &'static str> {
+fn literal_prefixes(regex: &str, replacement: &str) -> Result<(String, String), Obstacle> {
     let from = regex.trim_end_matches('$').strip_suffix("(.*)").ok_or(PATTERN)?.replace("\\.", ".").replace("\\/", "/");
     let to = replacement.strip_suffix("${1}").or(replacement.strip_suffix("$1")).ok_or(PATTERN)?;
     let is_literal = !from.contains(['\\', '(', '[', '{', '*', '+', '?', '|', '^', '$']) && !to.contains(['$', '?']);
-    if is_literal && from.ends_with('/') == to.ends_with('/') { Ok((from, to.to_owned())) } else { Err(PATTERN) }
+    if is_literal && from.ends_with('/') == to.ends_with('/') { Ok((from, to.to_owned())) } else { Err(PATTERN.into()) }
 }
 
-pub(super) fn is_https_redirect(settings: &Settings) -> bool {
+pub(crate) fn is_https_redirect(settings: &Settings) -> bool {
     settings.get("redirectscheme.scheme").is_some_and(|scheme| scheme == "https")
         && settings.get("redirectscheme.port").is_none_or(|port| port == "443")
         && check_known(settings, "redirectscheme").is_ok()

@@ -5,13 +5,14 @@
 
 use shoal_syntax::label::{ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH};
 
-use super::middleware::Route;
-use super::router::{Converted, Router};
+use crate::middleware::Route;
+use crate::obstacle::Obstacle;
+use crate::router::{Converted, Router};
 
 /// Returns warnings about the routers that remain.
-pub(super) fn resolve(routers: &mut [Router]) -> Vec<String> {
+pub(crate) fn resolve(routers: &mut [Router]) -> Vec<String> {
     while let Some((index, problem)) = (0..routers.len()).find_map(|it| Some((it, problem(&routers[it], routers)?))) {
-        routers[index].outcome = Err(problem);
+        routers[index].outcome = Err(Obstacle(problem));
     }
     let mut warnings = Vec::new();
     for (_, route) in routes(routers).filter(|(_, route)| !route.term.path.is_empty()) {
@@ -38,13 +39,13 @@ pub(super) fn resolve(routers: &mut [Router]) -> Vec<String> {
     warnings
 }
 
-pub(super) fn routes(routers: &[Router]) -> impl Iterator<Item = (&Converted, &Route)> {
+pub(crate) fn routes(routers: &[Router]) -> impl Iterator<Item = (&Converted, &Route)> {
     let converted = routers.iter().filter_map(|router| router.outcome.as_ref().ok());
     converted.flat_map(|converted| converted.routes.iter().map(move |route| (converted, route)))
 }
 
 /// Returns whether this HTTP route gives way to an HTTPS route with its host and path.
-pub(super) fn is_replaced(route: &Route, routers: &[Router]) -> bool {
+pub(crate) fn is_replaced(route: &Route, routers: &[Router]) -> bool {
     let is_twin = |other: &Route| other.term.host == route.term.host && other.term.path == route.term.path;
     !route.is_tls && routes(routers).any(|(_, other)| other.is_tls && is_twin(other))
 }

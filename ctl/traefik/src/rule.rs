@@ -3,18 +3,17 @@
 //! A matcher that Shoal lacks is read as matching more than it does. The alternatives therefore cover every request
 //! that the router can get, also when it cannot be converted.
 
+use crate::limits::ITEMS_MAX;
 use shoal_compose::STACK_DEPTH_MAX;
 
-use crate::limits::TRAEFIK_ITEMS_MAX;
-
 #[derive(Clone, Debug)]
-pub(super) struct Term {
+pub(crate) struct Term {
     /// In lower case. A leading `*` stands for any text.
-    pub(super) host: String,
+    pub(crate) host: String,
     /// Without a final slash.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// Why the router matches less than the host and the path say.
-    pub(super) problem: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
 impl Term {
@@ -68,21 +67,21 @@ impl Term {
     }
 
     /// Returns whether the names that `host` stands for may match this term's host. A pattern need not be anchored.
-    pub(super) fn covers(&self, host: &str) -> bool {
+    pub(crate) fn covers(&self, host: &str) -> bool {
         self.host.strip_prefix('*').map_or(self.host == host, |part| host.contains(part))
     }
 
-    pub(super) fn shares_host(&self, other: &Self) -> bool {
+    pub(crate) fn shares_host(&self, other: &Self) -> bool {
         self.covers(&other.host) || other.covers(&self.host)
     }
 }
 
-pub(super) fn parse(rule: &str) -> Vec<Term> {
+pub(crate) fn parse(rule: &str) -> Vec<Term> {
     let mut rest = rule;
     match alternatives(&mut rest, 0) {
         Some(terms) if rest.trim().is_empty() => terms,
         _ => {
-            let problem = format!("its rule is invalid, or has more than {TRAEFIK_ITEMS_MAX} alternatives");
+            let problem = format!("its rule is invalid, or has more than {ITEMS_MAX} alternatives");
             vec![Term::any(Some(problem))]
         }
     }
@@ -98,12 +97,12 @@ fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     let mut all = Vec::new();
     loop {
         let mut terms = operand(rest, depth)?;
-        while skip(rest, "&&") && terms.len() <= TRAEFIK_ITEMS_MAX {
+        while skip(rest, "&&") && terms.len() <= ITEMS_MAX {
             let right = operand(rest, depth)?;
             terms = terms.iter().flat_map(|left| right.iter().map(|right| left.and(right))).collect();
         }
         all.append(&mut terms);
-        if all.len() > TRAEFIK_ITEMS_MAX {
+        if all.len() > ITEMS_MAX {
             return None;
         }
         if !skip(rest, "||") {
@@ -126,7 +125,7 @@ fn operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     } else {
         let (matcher, arguments) = rest.trim_start().split_once('(')?;
         *rest = arguments;
-        while terms.is_empty() || (skip(rest, ",") && terms.len() < TRAEFIK_ITEMS_MAX) {
+        while terms.is_empty() || (skip(rest, ",") && terms.len() < ITEMS_MAX) {
             let quote = ["`", "\""].into_iter().find(|quote| skip(rest, quote))?;
             let (value, after) = rest.split_once(quote)?;
             terms.push(Term::of(matcher.trim_end(), value));

@@ -1,39 +1,38 @@
 //! Converts each router alone: its entry point, its middlewares and its service.
 
-use std::collections::BTreeSet;
-
-use shoal_compose::texts;
 use shoal_syntax::label;
 
-use super::config::{Config, Definition, Settings, check_known, is_true, list, section};
-use super::middleware::{Route, is_https_redirect};
-use super::rule::{self, Term};
-use crate::limits::TRAEFIK_ITEMS_MAX;
+use crate::config::{Config, Definition};
+use crate::limits::ITEMS_MAX;
+use crate::middleware::{Route, is_https_redirect};
+use crate::obstacle::Obstacle;
+use crate::rule::{self, Term};
+use crate::settings::{Settings, check_known, is_true, list, section};
 
-pub(super) struct Router {
-    pub(super) name: String,
+pub(crate) struct Router {
+    pub(crate) name: String,
     /// Whether the user is told if it is left out. Other stacks' routers only matter for the requests that they take.
-    pub(super) is_reported: bool,
+    pub(crate) is_reported: bool,
     /// The requests to ports 80 and 443 that it can get.
-    pub(super) terms: Vec<Term>,
+    pub(crate) terms: Vec<Term>,
     /// Whether it gets only HTTP requests.
-    pub(super) is_plain: bool,
+    pub(crate) is_plain: bool,
     /// Whether it has the entry point of port 443. The TLS of one that `--entrypoint` names is not known.
-    pub(super) is_on_https_port: bool,
-    pub(super) priority: i64,
-    pub(super) outcome: Result<Converted, String>,
+    pub(crate) is_on_https_port: bool,
+    pub(crate) priority: i64,
+    pub(crate) outcome: Result<Converted, Obstacle>,
 }
 
 /// A router that only redirects to HTTPS has no routes.
 #[derive(Default)]
-pub(super) struct Converted {
+pub(crate) struct Converted {
     /// The key of the service.
-    pub(super) service: String,
-    pub(super) port: u16,
-    pub(super) routes: Vec<Route>,
+    pub(crate) service: String,
+    pub(crate) port: u16,
+    pub(crate) routes: Vec<Route>,
 }
 
-pub(super) fn routers(config: &Config) -> Vec<Router> {
+pub(crate) fn routers(config: &Config) -> Vec<Router> {
     let mut routers = Vec::new();
     for ((kind, name), definition) in config.definitions.iter().filter(|((kind, _), _)| kind.ends_with(".routers")) {
         let rule = definition.settings.get("rule").map_or("", String::as_str);
@@ -48,10 +47,10 @@ pub(super) fn routers(config: &Config) -> Vec<Router> {
             outcome: Ok(Converted::default()),
         };
         router.outcome = match kind.as_str() {
-            "http.routers" if rule.is_empty() => Err("it relies on Traefik's default rule: give it a rule".to_owned()),
+            "http.routers" if rule.is_empty() => Err("it relies on Traefik's default rule: give it a rule".into()),
             "http.routers" => router.convert(rule, definition, config),
-            "v1.routers" => Err("it has the labels of Traefik 1: write shoal.route yourself".to_owned()),
-            _ => Err("Shoal routes only HTTP: publish the port instead".to_owned()),
+            "v1.routers" => Err("it has the labels of Traefik 1: write shoal.route yourself".into()),
+            _ => Err("Shoal routes only HTTP: publish the port instead".into()),
         };
         routers.push(router);
     }
@@ -59,20 +58,20 @@ pub(super) fn routers(config: &Config) -> Vec<Router> {
 }
 
 impl Router {
-    fn convert(&mut self, rule: &str, definition: &Definition, config: &Config) -> Result<Converted, String> {
+    fn convert(&mut self, rule: &str, definition: &Definition, config: &Config) -> Result<Converted, Obstacle> {
         let Definition { settings, owner } = definition;
         self.terms = rule::parse(rule);
         let (entry, is_tls) = self.entry_point(settings, config)?;
         self.is_plain = !is_tls;
         config.find("http.routers", &self.name, *owner)?;
         if let Some(constraints) = settings.get("rule.constraints") {
-            return Err(format!("its service may not meet Traefik's constraints, {constraints}"));
+            return Err(Obstacle(format!("its service may not meet Traefik's constraints, {constraints}")));
         }
         let known = "rule rulesyntax priority entrypoints middlewares service observability tls";
         check_known(settings, known)?;
         check_known(&section(settings, "tls."), "certresolver domains options")?;
         if settings.get("middlewares").is_some_and(|names| names.split(',').any(|name| name.trim().is_empty())) {
-            return Err("a name in its middlewares is empty: set the variable, or remove it".to_owned());
+            return Err("a name in its middlewares is empty: set the variable, or remove it".into());
         }
         let mut middlewares = Vec::new();
         expand(entry.get("http.middlewares"), *owner, config, &mut middlewares)?;
@@ -92,7 +91,7 @@ impl Router {
     }
 
     /// Returns the settings of the entry point that the routes replace, and whether it has TLS. HTTPS comes first.
-    fn entry_point(&mut self, settings: &Settings, config: &Config) -> Result<(Settings, bool), String> {
+    fn entry_point(&mut self, settings: &Settings, config: &Config) -> Result<(Settings, bool), Obstacle> {
         let all = section(&config.statics, "entrypoints.");
         let has_tls = |settings: &Settings, key: &str| {
             settings.get(key).is_some_and(|it| it != "false") || !section(settings, &format!("{key}.")).is_empty()
@@ -123,7 +122,7 @@ impl Router {
                     self.terms.clear();
                 }
                 let names = names.join(",");
-                Err(format!("entry point {names} is neither HTTP on :80 nor HTTPS on :443: see --entrypoint"))
+                Err(Obstacle(format!("entry point {names} is neither HTTP on :80 nor HTTPS on :443: see --entrypoint")))
             }
         }
     }
@@ -139,11 +138,11 @@ fn expand(
     owner: Option<usize>,
     config: &Config,
     all: &mut Vec<(String, Settings)>,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
     for name in list(names) {
         let found = config.find("http.middlewares", &name, owner)?;
-        if all.len() == TRAEFIK_ITEMS_MAX {
-            return Err(format!("it has a cycle of chains, or more than {TRAEFIK_ITEMS_MAX} middlewares"));
+        if all.len() == ITEMS_MAX {
+            return Err(Obstacle(format!("it has a cycle of chains, or more than {ITEMS_MAX} middlewares")));
         }
         all.push((name, found.settings.clone()));
         if let Some(members) = found.settings.get("chain.middlewares") {
@@ -154,7 +153,7 @@ fn expand(
     Ok(())
 }
 
-fn check_tls(name: Option<&String>, config: &Config) -> Result<(), String> {
+fn check_tls(name: Option<&String>, config: &Config) -> Result<(), Obstacle> {
     let options = match name.filter(|name| *name != "default") {
         Some(name) => Some(config.find("tls.options", name, None)?),
         None => config.definitions.get(&("tls.options".to_owned(), "default@file".to_owned())).cloned(),
@@ -163,18 +162,18 @@ fn check_tls(name: Option<&String>, config: &Config) -> Result<(), String> {
     check_known(&options.unwrap_or_default().settings, known)
 }
 
-fn route(term: &Term, is_tls: bool, middlewares: &[(String, Settings)], config: &Config) -> Result<Route, String> {
+fn route(term: &Term, is_tls: bool, middlewares: &[(String, Settings)], config: &Config) -> Result<Route, Obstacle> {
     if let Some(problem) = &term.problem {
-        return Err(problem.clone());
+        return Err(Obstacle(problem.clone()));
     }
     let host = &term.host;
     if is_tls && host != "localhost" && (!host.contains('.') || host.parse::<std::net::Ipv4Addr>().is_ok()) {
-        return Err(format!("Shoal cannot obtain a certificate for the host {host}: use a name in a domain"));
+        return Err(Obstacle(format!("Shoal cannot obtain a certificate for the host {host}: use a name in a domain")));
     }
     let prefix = term.path.clone();
     let mut route = Route { term: term.clone(), is_tls, prefix, options: Settings::new(), notes: Vec::new() };
     for (name, settings) in middlewares {
-        route.apply(name, settings, config).map_err(|problem| format!("middleware {name}: {problem}"))?;
+        route.apply(name, settings, config).map_err(|obstacle| Obstacle(format!("middleware {name}: {obstacle}")))?;
     }
     let implied = if route.options.contains_key(label::ROUTE_STRIP_PREFIX) { "" } else { &term.path };
     if route.prefix != implied {
@@ -193,7 +192,7 @@ fn route(term: &Term, is_tls: bool, middlewares: &[(String, Settings)], config: 
     Ok(route)
 }
 
-fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Result<Converted, String> {
+fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Result<Converted, Obstacle> {
     let is_redirect = routes.iter().all(|route| route.options.contains_key(label::ROUTE_REDIRECT_TO));
     let siblings =
         config.definitions.iter().filter(|((kind, _), it)| kind == "http.services" && it.owner == router.owner);
@@ -201,11 +200,11 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
     let name = router.settings.get("service").filter(|name| !(is_redirect && name.ends_with("@internal")));
     let Definition { settings, owner } = match (name, &siblings[..]) {
         (Some(name), _) if name.ends_with("@internal") => {
-            return Err(format!("{name} is a part of Traefik, and goes with it"));
+            return Err(Obstacle(format!("{name} is a part of Traefik, and goes with it")));
         }
         (Some(name), _) | (None, &[name]) => config.find("http.services", name, router.owner)?,
         (None, []) => Definition { settings: Settings::new(), owner: router.owner },
-        (None, _) => return Err("it does not say which of several services it uses".to_owned()),
+        (None, _) => return Err("it does not say which of several services it uses".into()),
     };
     let service = owner.map(|index| &config.services[index]).filter(|it| it.is_own && !it.is_traefik());
     let service = service.ok_or("its server is Traefik itself, or has no labels in this stack")?;
@@ -216,11 +215,11 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
         "server.port server.scheme serverstransport sticky passhostheader healthcheck responseforwarding",
     )?;
     let scheme = own.get("server.scheme").map_or("http", String::as_str);
-    if service.body["network_mode"].as_str().is_some_and(|mode| mode == "host" || mode.contains(':')) {
-        return Err(format!("service {} has no network of its own", service.key));
+    if !service.has_own_network() {
+        return Err(Obstacle(format!("service {} has no network of its own", service.key)));
     }
     if own.get("passhostheader").is_some_and(|value| !is_true(value)) {
-        return Err("Shoal always passes the Host header".to_owned());
+        return Err("Shoal always passes the Host header".into());
     }
     let transport = match own.get("serverstransport") {
         Some(name) => config.find("http.serverstransports", name, None)?.settings,
@@ -234,7 +233,11 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
                 check_known(&transport, "insecureskipverify")?;
                 route.set(label::ROUTE_TASK_TLS, "unverified")?;
             }
-            _ => return Err(format!("Traefik verifies its {scheme} server: write shoal.route.task-tls and task-ca")),
+            _ => {
+                return Err(Obstacle(format!(
+                    "Traefik verifies its {scheme} server: write shoal.route.task-tls and task-ca"
+                )));
+            }
         }
         if own.iter().any(|(key, value)| key.starts_with("sticky") && value != "false") {
             route.note("Shoal names the sticky cookie and sets its attributes itself.");
@@ -244,17 +247,8 @@ fn backend(router: &Definition, config: &Config, mut routes: Vec<Route>) -> Resu
             route.note("Shoal uses the service's own health check instead of Traefik's.");
         }
     }
-    let port = own.get("server.port").cloned().or_else(|| only_port(&service.body));
+    let port = own.get("server.port").cloned().or_else(|| service.only_port().cloned());
     let port = port.and_then(|port| port.parse().ok()).filter(|port| *port > 0);
     let port = port.ok_or("its port is unknown: add the label traefik.http.services.NAME.loadbalancer.server.port")?;
     Ok(Converted { service: service.key.clone(), port, routes })
-}
-
-/// Traefik would also see the ports of the image, so a choice among several would be a guess.
-fn only_port(service: &serde_json::Value) -> Option<String> {
-    let entries = ["expose", "ports"].into_iter().filter_map(|key| service[key].as_array()).flatten();
-    let entries = entries.flat_map(|entry| texts(entry.get("target").unwrap_or(entry)));
-    let ports: BTreeSet<String> =
-        entries.filter_map(|entry| Some(entry.rsplit(':').next()?.trim_end_matches("/tcp").to_owned())).collect();
-    if ports.len() == 1 { ports.into_iter().next() } else { None }
 }

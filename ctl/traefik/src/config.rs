@@ -1,0 +1,153 @@
+//! Collects Traefik's static configuration and its named objects, from the services and from its own files.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::obstacle::Obstacle;
+use crate::service::Service;
+use crate::settings::{Settings, add, flatten, is_true, section};
+
+/// A router, middleware, service or other named object of Traefik's.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Definition {
+    pub(crate) settings: Settings,
+    /// The index of the service whose labels define it.
+    pub(crate) owner: Option<usize>,
+}
+
+/// Which of Traefik's two configurations a file has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FileKind {
+    Static,
+    Dynamic,
+}
+
+/// All that is known of one Traefik and the services behind it.
+#[derive(Debug, Default)]
+pub(crate) struct Config {
+    pub(crate) services: Vec<Service>,
+    /// Traefik's static configuration.
+    pub(crate) statics: Settings,
+    /// By kind, such as `http.routers`, and name. The names from files end in `@file`.
+    pub(crate) definitions: BTreeMap<(String, String), Definition>,
+}
+
+impl Config {
+    /// Adds one of Traefik's own files.
+    pub(crate) fn add_file(&mut self, document: &Value) -> FileKind {
+        let mut settings = Settings::new();
+        flatten("", document, &mut settings);
+        if !settings.keys().any(|key| key.starts_with("entrypoints.")) {
+            self.define(settings, None);
+            return FileKind::Dynamic;
+        }
+        for (key, value) in settings {
+            add(&mut self.statics, key, &value);
+        }
+        FileKind::Static
+    }
+
+    /// Returns whether a key of the static configuration contains this text.
+    pub(crate) fn has_static_key(&self, part: &str) -> bool {
+        self.statics.keys().any(|key| key.contains(part))
+    }
+
+    /// Reads the services' static configuration, and then the labels of those that Traefik serves. Returns notes for the
+    /// user.
+    pub(crate) fn read_services(&mut self) -> Vec<String> {
+        for (key, value) in self.services.iter().flat_map(Service::statics) {
+            add(&mut self.statics, key, &value);
+        }
+        let has_provider = self.statics.keys().any(|key| key.starts_with("providers."));
+        let is_exposed_by_default =
+            has_provider && self.provider_values("exposedbydefault").iter().all(|value| is_true(value));
+        let constraints = self.provider_values("constraints");
+        let mut notes = Vec::new();
+        for index in 0..self.services.len() {
+            let service = &self.services[index];
+            let is_enabled = service.labels.get("traefik.enable").map_or(is_exposed_by_default, |it| is_true(it));
+            let mut settings = section(&service.labels, "traefik.");
+            let has = |part: &str| settings.keys().any(|key| key.contains(part));
+            let has_routers = has(".routers.");
+            let is_for_version_1 = has("frontend.rule") && !has_routers;
+            let wants_a_router = has("enable") || has("http.services.");
+            let has_default_router = wants_a_router && !has_routers && !has(".middlewares.");
+            if is_for_version_1 {
+                settings.insert(format!("v1.routers.{}.rule", service.key), String::new());
+            } else if !is_enabled {
+                if service.is_own && has_routers {
+                    notes.push(format!("Skipping service {}, which lacks traefik.enable=true.", service.key));
+                }
+                continue;
+            } else if has_default_router {
+                settings.insert(format!("http.routers.{}.rule", service.key), String::new());
+            }
+            if !constraints.iter().all(|constraint| service.meets(constraint)) {
+                let rules: Vec<String> = settings.keys().filter(|key| key.ends_with(".rule")).cloned().collect();
+                settings.extend(rules.iter().map(|key| (format!("{key}.constraints"), constraints.join(" "))));
+            }
+            self.define(settings, Some(index));
+        }
+        notes
+    }
+
+    /// Returns the values that the providers for Docker and Swarm have for a setting.
+    fn provider_values(&self, key: &str) -> Vec<String> {
+        let keys = ["docker", "swarm"].map(|provider| format!("providers.{provider}.{key}"));
+        keys.iter().filter_map(|key| self.statics.get(key)).cloned().collect()
+    }
+
+    fn define(&mut self, settings: Settings, owner: Option<usize>) {
+        let mut found: BTreeMap<(String, String), Settings> = BTreeMap::new();
+        for (key, value) in settings {
+            if let [protocol, kind, name, ref rest @ ..] = key.split('.').collect::<Vec<_>>()[..] {
+                let id = (format!("{protocol}.{kind}"), qualified(name, owner));
+                found.entry(id).or_default().insert(rest.join("."), value);
+            }
+        }
+        for (id, settings) in found {
+            let known = self.definitions.entry(id.clone()).or_insert(Definition { settings: settings.clone(), owner });
+            // Several services may repeat one middleware.
+            let has_two_owners = known.owner != owner && id.0 != "http.middlewares";
+            if known.settings != settings || has_two_owners {
+                known.settings.insert(CONFLICT.to_owned(), String::new());
+            }
+        }
+    }
+
+    /// Returns an object that a definition of `owner` refers to.
+    pub(crate) fn find(&self, kind: &str, name: &str, owner: Option<usize>) -> Result<Definition, Obstacle> {
+        match self.definitions.get(&(kind.to_owned(), qualified(name, owner))) {
+            Some(found) if found.settings.contains_key(CONFLICT) => {
+                Err(Obstacle(format!("{name} is defined more than once")))
+            }
+            Some(found) => Ok(found.clone()),
+            None => {
+                Err(Obstacle(format!("{name} is not among the {kind}: add the file that defines it with --traefik")))
+            }
+        }
+    }
+
+    /// Returns the service that Traefik reaches at a host name. The stack's own comes first.
+    pub(crate) fn service_named(&self, host: &str) -> Option<usize> {
+        let host = host.strip_prefix("tasks.").unwrap_or(host);
+        let mut found: Vec<usize> = (0..self.services.len()).filter(|it| self.services[*it].is_named(host)).collect();
+        if found.len() > 1 {
+            found.retain(|index| self.services[*index].is_own);
+        }
+        if let [index] = found[..] { Some(index) } else { None }
+    }
+}
+
+/// Marks a definition that another one contradicts. No key from the input has capitals.
+const CONFLICT: &str = "CONFLICT";
+
+fn qualified(name: &str, owner: Option<usize>) -> String {
+    let name = name.to_lowercase().replace('.', " ");
+    match name.split_once('@') {
+        Some((name, "docker" | "swarm")) => name.to_owned(),
+        None if owner.is_none() => name + "@file",
+        _ => name,
+    }
+}

@@ -1,0 +1,12 @@
+//! Why a router is left out.
+
+/// What keeps a router from being converted, worded for the user, and if possible with the fix.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Obstacle(pub(crate) String);
+
+impl From<&str> for Obstacle {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
