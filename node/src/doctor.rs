@@ -9,8 +9,9 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use shoal_api::types::{DoctorCheck, DoctorReport, DoctorStatus};
+use shoal_api::types::{DoctorCheck, DoctorKind, DoctorReport, DoctorStatus};
 use shoal_fs::disk::space::{Disk, disks_of};
+use shoal_network::{CheckSubject, HostCheck};
 use shoal_proto::model::PortProtocol::{self, Tcp, Udp};
 use shoal_proto::model::{LogConfig, LogDriver};
 use shoal_runtime::host::Severity;
@@ -19,7 +20,10 @@ use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL, MIN_KERNEL_USERNS_REMAP};
 use crate::settings::Settings;
 
 /// The default ports on which nodes reach each other.
-const SWARM_PORTS: &[(PortProtocol, u16)] = &[(Tcp, 2377), (Udp, 4789), (Udp, 4790)];
+const SWARM_PORTS: &[(PortProtocol, u16)] = &[(Tcp, NODE_PORT), (Udp, DATA_PORT), (Udp, TUNNEL_PORT)];
+const NODE_PORT: u16 = 2377;
+const DATA_PORT: u16 = 4789;
+const TUNNEL_PORT: u16 = 4790;
 
 /// The fix for a full disk. None of it gives up the data in a volume.
 const FREE_SPACE: &str = "'shoal system df -v' on that host shows what uses the space; limit large logs, run 'shoal image \
@@ -46,6 +50,7 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
     }];
     checks.extend(shoal_runtime::host::diagnose().into_iter().map(|finding| DoctorCheck {
         name: finding.subject.to_owned(),
+        kind: None,
         status: match finding.severity {
             Severity::Ok => DoctorStatus::Ok,
             Severity::Warning => DoctorStatus::Warning,
@@ -56,19 +61,16 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
     }));
     checks.push(clock());
     checks.extend(disks(&settings.data_root));
-    checks.extend([logs(&settings.log_driver), restic()]);
+    checks.push(DoctorCheck { kind: Some(DoctorKind::LogLimit), ..logs(&settings.log_driver) });
+    checks.push(restic());
     if !nix::unistd::geteuid().is_root() {
         checks.push(warning("network", "not checked, because that needs root", "run the command as root"));
         return checks;
     }
-    checks.extend(shoal_network::check_host(SWARM_PORTS).into_iter().map(|check| match check.problem {
-        None => ok(&check.name, "no problems found"),
-        Some(problem) if check.required => error(&check.name, problem, check.fix),
-        Some(problem) => warning(&check.name, problem, check.fix),
-    }));
+    checks.extend(shoal_network::check_host(SWARM_PORTS).into_iter().map(network));
     // On a member of a swarm, Shoal itself uses the ports.
     if !settings.data_root.join("swarm/state.json").exists() {
-        checks.push(ports());
+        checks.push(DoctorCheck { kind: Some(DoctorKind::FreePorts), ..ports() });
     }
     checks
 }
@@ -96,6 +98,22 @@ fn version_problem(release: &str, what: &str, (major, minor): (u32, u32)) -> Opt
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     (version < (major, minor))
         .then(|| format!("this host runs Linux {release}, but {what} needs {major}.{minor} or later"))
+}
+
+fn network(check: HostCheck) -> DoctorCheck {
+    let kind = match check.subject {
+        CheckSubject::Port(Tcp, NODE_PORT) => Some(DoctorKind::NodePortOpen),
+        CheckSubject::Port(Udp, DATA_PORT) => Some(DoctorKind::DataPortOpen),
+        CheckSubject::Port(Udp, TUNNEL_PORT) => Some(DoctorKind::TunnelPortOpen),
+        CheckSubject::Encryption => Some(DoctorKind::Encryption),
+        CheckSubject::Port(..) | CheckSubject::Other => None,
+    };
+    let result = match check.problem {
+        None => ok(&check.name, "no problems found"),
+        Some(problem) if check.required => error(&check.name, problem, check.fix),
+        Some(problem) => warning(&check.name, problem, check.fix),
+    };
+    DoctorCheck { kind, ..result }
 }
 
 fn restic() -> DoctorCheck {
@@ -180,7 +198,13 @@ fn ports() -> DoctorCheck {
 }
 
 fn ok(name: &str, message: impl Into<String>) -> DoctorCheck {
-    DoctorCheck { name: name.to_owned(), status: DoctorStatus::Ok, message: message.into(), fix: String::new() }
+    DoctorCheck {
+        name: name.to_owned(),
+        kind: None,
+        status: DoctorStatus::Ok,
+        message: message.into(),
+        fix: String::new(),
+    }
 }
 
 fn warning(name: &str, message: impl Into<String>, fix: impl Into<String>) -> DoctorCheck {

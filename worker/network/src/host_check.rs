@@ -28,6 +28,7 @@ use crate::{MacAddress, NetworkError};
 pub struct HostCheck {
     /// What was checked.
     pub name: String,
+    pub subject: CheckSubject,
     /// Whether a swarm node cannot work while there is a problem.
     pub required: bool,
     /// `None` if the check passed.
@@ -36,14 +37,28 @@ pub struct HostCheck {
     pub fix: String,
 }
 
+/// Tells the checks apart that a caller may judge for itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CheckSubject {
+    /// Whether the host firewall admits this port.
+    Port(PortProtocol, u16),
+    /// A kernel feature that only encrypted networks need.
+    Encryption,
+    Other,
+}
+
 impl HostCheck {
     fn required(name: &str, fix: &str, result: io::Result<()>) -> Self {
         let problem = result.err().map(|error| error.to_string());
-        Self { name: name.to_owned(), required: true, problem, fix: fix.to_owned() }
+        Self { name: name.to_owned(), subject: CheckSubject::Other, required: true, problem, fix: fix.to_owned() }
     }
 
     fn optional(name: &str, fix: &str, result: io::Result<()>) -> Self {
         Self { required: false, ..Self::required(name, fix, result) }
+    }
+
+    fn for_encryption(name: &str, fix: &str, result: io::Result<()>) -> Self {
+        Self { subject: CheckSubject::Encryption, ..Self::optional(name, fix, result) }
     }
 }
 
@@ -111,6 +126,7 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
     );
     Some(HostCheck {
         name: "host firewall, forwarding".to_owned(),
+        subject: CheckSubject::Other,
         required: false,
         problem: (!affected.is_empty()).then_some(problem),
         fix: format!(
@@ -159,12 +175,12 @@ fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
             "use a kernel with BPF_SYSCALL and NET_CLS_BPF; without them, the host firewall must accept forwarded packets",
             scratch.within(|| attach_reply_program("lo").map_err(io::Error::other)),
         ),
-        HostCheck::optional(
+        HostCheck::for_encryption(
             "TAP devices",
             "run `modprobe tun`; encrypted networks need it",
             scratch.within(|| TunQueue::open("tap0").map(drop)),
         ),
-        HostCheck::optional(
+        HostCheck::for_encryption(
             "IPv6",
             "remove ipv6.disable=1 from the kernel command line; encrypted networks need IPv6 inside the host",
             supported(ipv6_available()),
@@ -218,9 +234,11 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, por
     } else {
         (denies_by_default && !is_accepted).then_some("input is denied by default, and no rule accepts the port")
     };
+    let subject = CheckSubject::Port(protocol, port);
     let port = format!("{port}/{}", protocol_name(protocol));
     HostCheck {
         name: format!("host firewall, port {port}"),
+        subject,
         required: false,
         problem: problem.map(str::to_owned),
         fix: format!("allow {port} from the other nodes"),

@@ -13,12 +13,37 @@ pub struct DoctorReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DoctorCheck {
+    /// For people. Code decides by the kind.
     pub name: String,
+    /// Set for the checks that a client treats specially. An earlier release sends none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<DoctorKind>,
     pub status: DoctorStatus,
     /// What the check found.
     pub message: String,
     /// How to fix the problem. Empty if there is none.
     pub fix: String,
+}
+
+/// What a check is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DoctorKind {
+    /// The size of containers' logs is limited by default.
+    LogLimit,
+    /// No other program uses the swarm's default ports.
+    FreePorts,
+    /// The host firewall admits other nodes on the default port for TLS.
+    NodePortOpen,
+    /// It admits them on the default port for VXLAN.
+    DataPortOpen,
+    /// It admits them on the default port for WireGuard.
+    TunnelPortOpen,
+    /// The kernel has a feature that encrypted networks need.
+    Encryption,
+    /// A kind of a later release.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The outcome of a check, ordered by severity.

@@ -74,7 +74,7 @@ pub use container_spec::{
     AppArmorOpts, ConfigReference, ContainerSpec, CredentialSpec, DnsConfig, FileTarget, HealthConfig, Privileges,
     SeLinuxContext, SeccompOpts, SecretReference, Ulimit,
 };
-pub use doctor::{DoctorCheck, DoctorReport, DoctorStatus};
+pub use doctor::{DoctorCheck, DoctorKind, DoctorReport, DoctorStatus};
 pub use dry_run::{
     DomainSurvival, Forecast, HostName, PlanRequest, ServiceForecast, ServiceLoss, Survival, TaskForecast,
 };

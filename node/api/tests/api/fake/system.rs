@@ -76,7 +76,7 @@ impl SystemBackend for Fake {
     async fn doctor(&self) -> Result<DoctorReport, ApiError> {
         self.record("doctor()".into());
         let (name, message, fix) = ("clock".into(), "not synchronized".into(), "enable NTP".into());
-        Ok(DoctorReport { checks: vec![DoctorCheck { name, status: DoctorStatus::Warning, message, fix }] })
+        Ok(DoctorReport { checks: vec![DoctorCheck { name, kind: None, status: DoctorStatus::Warning, message, fix }] })
     }
 
     async fn shut_down_host(&self) -> Result<(), ApiError> {
