@@ -11,10 +11,6 @@ pub(crate) const PROGRESS_LINES_MAX: usize = 20;
 pub(crate) const PROGRESS_ERROR_WIDTH: usize = 75;
 pub(crate) const LIST_ERROR_WIDTH: usize = 30;
 
-/// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the daemon
-/// reports its own limit for a file that is slightly too large.
-pub(crate) const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
-
 /// The maximum number of nodes in a simulation, which is the size that Shoal is designed for.
 pub(crate) const SIMULATED_NODES_MAX: u64 = 1000;
 
@@ -28,43 +24,6 @@ pub(crate) const PORTS_LISTED_MAX: usize = 16;
 /// How long `shoal doctor` waits for a ping. A socket that systemd or the keeper holds accepts connections while the
 /// daemon is stopped.
 pub(crate) const DOCTOR_PING_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The hosts that one command sets up. It keeps about five `ssh` processes for each, and tests every pair.
-pub(crate) const HOSTS_AT_ONCE_MAX: usize = 50;
-/// Logins in progress. By default, a jump host's sshd starts to refuse them at 10.
-pub(crate) const CONCURRENT_LOGINS_MAX: usize = 8;
-/// The open files that are requested for those processes and tests. It is the most that macOS grants.
-pub(crate) const HOST_FILES_MAX: u64 = 10_240;
-/// The output of a script on a host. The longest is a list of routes, or of ports to test.
-pub(crate) const HOST_OUTPUT_BYTES_MAX: u64 = 4 << 20;
-/// The time in which a port must answer a test. It allows for a lost SYN.
-pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-pub(crate) const PROBE_RESEND_INTERVAL: Duration = Duration::from_millis(200);
-/// The difference between a host's clock and this machine's that gets a warning. The managers report the same.
-pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
-/// How long a node may take to become ready or change its role. A new manager first receives the swarm's state.
-pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The free space that must remain after a migration's copies, for logs and for what is written during the move.
-pub(crate) const DISK_RESERVE_BYTES: u64 = 512 << 20;
-/// A container that has written more than this outside of its named volumes probably keeps data there.
-pub(crate) const UNCOPIED_BYTES_WARNED: i64 = 1 << 20;
-/// The pause between two views of a group that is moving. It adds to the group's downtime.
-pub(crate) const CUTOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a group may take to stop. The daemons kill it after its grace period, so this only ends a hang.
-pub(crate) const CUTOVER_STOP_TIMEOUT: Duration = Duration::from_mins(15);
-/// Each stop takes a session until it ends, and sshd allows ten for a login.
-pub(crate) const CONTAINER_STOPS_AT_ONCE: usize = 3;
-/// Copies of a volume while its group serves. Under a steady load, more do not get shorter.
-pub(crate) const LIVE_COPIES_MAX: usize = 4;
-/// After a copy as short as this, another would not shorten the final one.
-pub(crate) const SHORT_COPY: Duration = Duration::from_millis(500);
-/// A migration's own part of a group's pause, and Docker's default time between SIGTERM and SIGKILL.
-pub(crate) const HANDOVER_SECONDS: i64 = 3;
-pub(crate) const STOP_GRACE_SECONDS: i64 = 10;
-/// The pause between polls during an upgrade or a reboot. Each lists all nodes or services, or tries to log in.
-pub(crate) const HOST_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Rebalancing is over when no task has moved for this long. The managers start each move as the last one ends.
-pub(crate) const REBALANCE_QUIET: Duration = Duration::from_secs(2);
 
 /// The number of containers that one command stops, removes or samples at a time. Matches Docker.
 pub(crate) const CONCURRENT_CONTAINERS_MAX: usize = 50;
@@ -84,8 +43,6 @@ pub(crate) const FORWARDED_CONNECTIONS_MAX: usize = 128;
 pub(crate) const FORWARD_BUFFER_BYTES: usize = 32 << 10;
 /// The minimum time between checks of why forwarded connections ended, so that short connections share one check.
 pub(crate) const FORWARD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The size of a chunk of an uploaded archive: about one socket buffer, so that small files share a write.
-pub(crate) const UPLOAD_CHUNK_BYTES: usize = 128 << 10;
 /// Chunks that wait for the connection: enough to read files while earlier ones are sent.
 pub(crate) const UPLOAD_CHUNKS_MAX: usize = 8;
 /// The total size of a build's secrets. They are sent in a header, which base64 nearly doubles, and the daemon accepts

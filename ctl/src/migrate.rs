@@ -1,37 +1,20 @@
-//! `shoal migrate`: moves a Docker swarm, or a single Docker host, to Shoal on the same hosts.
-//!
-//! `fleet` logs in to the hosts, and `inventory` reads what Docker has. `groups`, `obstacles` and `translate` decide
-//! without I/O, and `plan` shows the result. `start` forms the swarm, and `objects`, `secrets` and `images` fill it.
-//! `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.
-
-mod admission;
-mod cutover;
-mod finish;
-mod fleet;
-mod groups;
-mod images;
-mod inventory;
-mod objects;
-mod obstacles;
-mod plan;
-mod secrets;
-mod settings;
-mod state;
-mod step;
-#[cfg(test)]
-mod tests;
-mod translate;
+//! `shoal migrate`: the flags, the questions and the results of moving from Docker. `shoal_migrate` does the work.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use shoal_client::ConfigDir;
+use shoal_client::ssh::quote;
 use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{print, print_line};
+use shoal_console::table::aligned;
+use shoal_hosts::{Destination, Ssh};
+use shoal_migrate::{Finish, Fleet, GroupStatus, LeftVolumes, Migration, NO_MIGRATION, Purpose, StartOptions};
+use shoal_syntax::human::counted;
 
 use crate::flags::duration::PositiveNanoseconds;
-use crate::hosts::{Destination, LocateFlags, SetupFlags, Ssh};
-use fleet::Fleet;
+use crate::hosts::{LocateFlags, SetupFlags, asks, confirm};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
@@ -87,7 +70,7 @@ pub(crate) struct StartArgs {
     #[arg(long)]
     copy_secrets: bool,
     /// Take a secret's value from a file instead ("NAME=FILE")
-    #[arg(long, value_name = "list", value_parser = secrets::parse_file)]
+    #[arg(long, value_name = "list", value_parser = parse_file)]
     secret: Vec<(String, PathBuf)>,
     /// Store this machine's registry credentials with the services
     #[arg(long)]
@@ -109,27 +92,94 @@ pub(crate) struct StartArgs {
     target: Target,
 }
 
+fn parse_file(text: &str) -> Result<(String, PathBuf), &'static str> {
+    text.split_once('=').map(|(name, path)| (name.to_owned(), path.into())).ok_or("write NAME=FILE")
+}
+
+impl From<StartArgs> for StartOptions {
+    fn from(args: StartArgs) -> Self {
+        Self {
+            destination: args.target.destination,
+            locator: args.target.locate.into(),
+            setup: args.setup.into(),
+            secret_files: args.secret,
+            stores_credentials: args.with_registry_auth,
+            ignores_docker_firewall: args.ignore_docker_firewall,
+            group: args.group,
+            timeout: args.ready.timeout(),
+        }
+    }
+}
+
 impl MigrateCommand {
     pub(crate) async fn run(self, config: &ConfigDir) -> Result<u8, Error> {
         let ssh = Ssh::new(config)?;
-        let connect = async |target: &Target| Fleet::connect(&ssh, &target.destination, &target.locate).await;
+        let connect = async |target: Target| Fleet::connect(&ssh, &target.destination, &target.locate.into()).await;
         match self {
-            Self::Plan(args) => plan::show(&ssh, &args).await?,
-            Self::Start(args) => {
-                let (fleet, inventory, groups, lock) = plan::check_and_form(&ssh, &args).await?;
-                let translator = objects::copy(&fleet, &inventory, &args).await?;
-                let originals = cutover::Originals { inventory: &inventory, translator: &translator };
-                let moving = cutover::start(&fleet, originals, &groups, args.group.as_deref(), args.ready.timeout());
-                lock.hold(Box::pin(moving)).await?;
-            }
-            Self::Status(target) => cutover::status(&connect(&target).await?).await?,
+            Self::Plan(args) => plan(&ssh, &args.into()).await?,
+            Self::Start(args) => start(&ssh, args).await?,
+            Self::Status(target) => status(&connect(target).await?).await?,
             Self::Revert { ready, target, group } => {
-                let fleet = connect(&target).await?;
-                let lock = state::lock(&fleet).await?;
-                lock.hold(Box::pin(cutover::revert(&fleet, group.as_deref(), ready.timeout()))).await?;
+                shoal_migrate::revert(&connect(target).await?, group.as_deref(), ready.timeout()).await?;
             }
-            Self::Finish { yes, target } => finish::finish(&connect(&target).await?, yes).await?,
+            Self::Finish { yes, target } => finish(&connect(target).await?, yes).await?,
         }
         Ok(EXIT_SUCCESS)
     }
+}
+
+async fn plan(ssh: &Ssh, options: &StartOptions) -> Result<(), Error> {
+    let mut migration = Migration::gather(ssh, options, Purpose::Show).await?;
+    print(&migration.describe())?;
+    migration.check()?;
+    let flag = if migration.unread_secrets() > 0 { " --copy-secrets" } else { "" };
+    print_line(&format!("Nothing is in the way. To move, run `shoal migrate start{flag} {}`.", options.destination))
+}
+
+async fn start(ssh: &Ssh, args: StartArgs) -> Result<(), Error> {
+    let StartArgs { copy_secrets, yes, .. } = args;
+    let options = args.into();
+    let purpose = Purpose::Start { may_read_secrets: copy_secrets || asks(yes) };
+    let mut migration = Migration::gather(ssh, &options, purpose).await?;
+    print(&migration.describe())?;
+    migration.check()?;
+    if migration.unread_secrets() > 0 && !copy_secrets {
+        let count = counted(migration.unread_secrets(), "secret");
+        confirm(false, &format!("Read {count} from Docker, through this machine's memory, into Shoal?"))?;
+    }
+    confirm(yes, "Continue?")?;
+    migration.apply().await
+}
+
+async fn status(fleet: &Fleet) -> Result<(), Error> {
+    let groups = shoal_migrate::status(fleet).await?;
+    if groups.is_empty() {
+        return print_line(NO_MIGRATION);
+    }
+    let mut rows = vec![["GROUP", "STATE", "SERVICES", "CONTAINERS", "VOLUMES", "NOTE"].map(str::to_owned).to_vec()];
+    for GroupStatus { name, state, services, containers, volumes, note } in groups {
+        rows.push(vec![
+            name,
+            state.to_owned(),
+            services.to_string(),
+            containers.to_string(),
+            volumes.to_string(),
+            note,
+        ]);
+    }
+    print(&aligned(&rows))
+}
+
+async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
+    let Some(finish) = Finish::gather(fleet).await? else { return print_line("The move is already finished.") };
+    if !finish.has_begun() {
+        confirm(yes, "Docker's swarm and daemons will stop, and no group can go back. Continue?")?;
+    }
+    let left = finish.apply().await?;
+    print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
+    print_line("Docker's volumes are untouched. When you no longer need them, delete them with:")?;
+    for LeftVolumes { host, directory } in left {
+        print_line(&format!("  on {host}: rm -r --one-file-system {}", quote(&directory)))?;
+    }
+    Ok(())
 }

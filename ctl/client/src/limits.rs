@@ -43,3 +43,9 @@ pub const FAILURE_LOG_LINES: usize = 10;
 pub(crate) const DRAIN_VOLUMES_LISTED_MAX: usize = 20;
 /// How long an atomic release is watched by default once its services are ready.
 pub const RELEASE_MONITOR: Duration = Duration::from_secs(30);
+/// The maximum size of a secret or config file. Like Docker's, this is twice the maximum config size, so that the daemon
+/// reports its own limit for a file that is slightly too large.
+pub const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
+
+/// The size of a chunk of an uploaded archive: about one socket buffer, so that small files share a write.
+pub const UPLOAD_CHUNK_BYTES: usize = 128 << 10;

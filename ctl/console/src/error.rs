@@ -160,6 +160,11 @@ pub enum Operation {
     CaRotation,
     #[error("the host is left as it is; `shoal node ls` shows whether it is in maintenance")]
     Hosts,
+    #[error("a group may be down: run the same command again to continue")]
+    Migration,
+    /// The setup of hosts, or a node's retirement.
+    #[error("the steps so far stay: run the same command again to continue")]
+    Steps,
 }
 
 impl From<Refusal> for Error {

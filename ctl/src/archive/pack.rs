@@ -16,13 +16,14 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::{Frame, Incoming};
 use shoal_client::Call;
+use shoal_client::limits::UPLOAD_CHUNK_BYTES;
 use shoal_console::error::Error;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::dockerignore::Matcher;
 use tar::{Builder, Header};
 use tokio::sync::mpsc;
 
-use crate::limits::{UPLOAD_CHUNK_BYTES, UPLOAD_CHUNKS_MAX};
+use crate::limits::UPLOAD_CHUNKS_MAX;
 
 /// Sends a request whose body `write` produces on another thread.
 pub(crate) async fn upload(

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use shoal_api::types::{Driver, SecretSpec, UpperIdResponse};
 use shoal_client::Client;
+use shoal_client::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::input;
 use shoal_console::streams::print_line;
@@ -12,7 +13,6 @@ use shoal_console::streams::print_line;
 use super::kind::Kind;
 use crate::failure::{CommandError, FlagError};
 use crate::flags::pair::{Pair, label, to_map};
-use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use shoal_api::types::{NetworkResource, ReleaseRequest, ReleaseService, Secret, SecretSpec, ServiceSpec};
 use shoal_client::Client;
+use shoal_client::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use shoal_compose::{DataSource, Dialect, Stack, StackSecretOrConfig};
 use shoal_console::error::Error;
 use shoal_console::input;
@@ -14,7 +15,6 @@ use shoal_plan::keep_mode;
 use super::files::{Reader, Variables};
 use super::members::StackObjects;
 use crate::failure::{CommandError, FlagError};
-use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
 use crate::service::check_host_access;
 

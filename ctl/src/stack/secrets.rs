@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest, ReleaseService, Revision, SecretSpec, ServiceSpec};
 use shoal_client::Client;
+use shoal_client::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use shoal_client::stacks::revisions_path;
 use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_plan::{EditedSecret, SecretName};
 
 use super::request::find_existing;
-use crate::limits::SECRET_OR_CONFIG_BYTES_MAX;
 use crate::secret_config::Kind;
 
 /// Adds the secrets and configs of deployed services with their new data, unless the request has them.

@@ -85,6 +85,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "ctl",
         &[
+            "shoal-migrate",
+            "shoal-hosts",
             "shoal-traefik",
             "shoal-ui",
             "shoal-client",
@@ -101,6 +103,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("ctl/client", &["shoal-api", "shoal-console", "shoal-syntax"]),
     ("ctl/ui", &["shoal-api", "shoal-client", "shoal-compose", "shoal-console", "shoal-syntax"]),
     ("ctl/traefik", &["shoal-api", "shoal-compose", "shoal-syntax", "shoal-values"]),
+    ("ctl/hosts", &["shoal-api", "shoal-client", "shoal-console", "shoal-syntax", "shoal-values"]),
+    ("ctl/migrate", &["shoal-api", "shoal-client", "shoal-console", "shoal-hosts", "shoal-syntax"]),
     ("sim", &["shoal-manager-core", "shoal-worker-core", "shoal-proto"]),
     ("tests/cluster", &[]),
     ("tests/bench", &["shoal-cluster-tests", "shoal-history"]),

@@ -3,7 +3,7 @@
 //! Each phrase is one that cannot change. Either it is Docker's, which shoald repeats because Docker's clients match it
 //! too, or it is that of a released shoald, which sends no codes or reasons.
 
-use shoal_api::types::{TaskStatus, UpdateStatus};
+use shoal_api::types::{DoctorCheck, DoctorKind, TaskStatus, UpdateStatus};
 use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 
 use super::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
@@ -57,6 +57,20 @@ pub fn update_reason(status: &UpdateStatus) -> Option<UpdateReason> {
         None if status.message.contains(" canary ") => Some(UpdateReason::CanaryFailed),
         reason => reason,
     }
+}
+
+/// Returns the kind of a check. A package of an earlier release reports only its name.
+#[must_use]
+pub fn doctor_kind(check: &DoctorCheck) -> Option<DoctorKind> {
+    check.kind.or(match check.name.as_str() {
+        "logs" => Some(DoctorKind::LogLimit),
+        "ports" => Some(DoctorKind::FreePorts),
+        "host firewall, port 2377/tcp" => Some(DoctorKind::NodePortOpen),
+        "host firewall, port 4789/udp" => Some(DoctorKind::DataPortOpen),
+        "host firewall, port 4790/udp" => Some(DoctorKind::TunnelPortOpen),
+        "TAP devices" | "IPv6" => Some(DoctorKind::Encryption),
+        _ => None,
+    })
 }
 
 /// Recognizes the 404 response of a daemon that lacks the route.

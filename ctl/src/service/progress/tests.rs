@@ -1,7 +1,8 @@
 //! Tests of progress lines and verdicts, using synthetic API responses.
 
 use shoal_api::types::{
-    Empty, JobStatus, ReplicatedJob, ReplicatedService, ServiceMode, TaskStatus, Timestamp, UpdateStatus, Version,
+    Empty, JobStatus, ReplicatedJob, ReplicatedService, ServiceMode, ServiceSpec, TaskStatus, Timestamp, UpdateStatus,
+    Version,
 };
 
 use super::*;

@@ -1,0 +1,116 @@
+//! `shoal swarm create`: makes a swarm of hosts, and a context for it.
+
+use std::net::IpAddr;
+
+use shoal_client::select::Selection;
+use shoal_client::swarm::fetch_swarm;
+use shoal_client::{Client, SwarmContext};
+use shoal_console::error::{Error, Operation};
+use shoal_console::streams::note;
+use shoal_syntax::label::FLOATING_ADDRESSES;
+
+use crate::context;
+use crate::locate::Locator;
+use crate::plan::SetupRequest;
+use crate::runner::{self, wait_until};
+use crate::setup::{Setup, SetupOptions};
+use crate::ssh::{Destination, Ssh};
+
+/// The swarm that the user has asked for.
+#[derive(Debug)]
+pub struct NewSwarm {
+    /// The name of its context.
+    pub context: String,
+    pub destinations: Vec<Destination>,
+    /// How many of the first hosts become managers. `None` lets the plan choose.
+    pub managers: Option<usize>,
+    pub floating_addresses: Vec<IpAddr>,
+}
+
+/// The creation of a swarm, or the rest of an interrupted one.
+#[derive(Debug)]
+pub struct Creation<'a> {
+    pub setup: Setup<'a>,
+    selection: &'a Selection,
+    context: String,
+}
+
+impl<'a> Creation<'a> {
+    /// Examines the hosts and makes the plan. It changes nothing.
+    ///
+    /// # Errors
+    /// Fails if there are too many hosts, or the swarm of an earlier run cannot be read.
+    pub async fn gather(
+        ssh: &'a Ssh,
+        selection: &'a Selection,
+        swarm: NewSwarm,
+        options: &SetupOptions,
+    ) -> Result<Self, Error> {
+        let NewSwarm { context, destinations, managers, floating_addresses } = swarm;
+        let request = SetupRequest { managers, floating: floating_addresses, ..SetupRequest::default() };
+        let mut setup = Setup::survey(ssh, &destinations, options, request).await?;
+        setup.resume().await?;
+        let swarm_id = setup.existing.as_ref().map_or("", |existing| &existing.cluster.id);
+        setup.problems.extend(context::check_free(&selection.config_dir(), &context, swarm_id, &destinations).err());
+        setup.make_plan().await;
+        Ok(Self { setup, selection, context })
+    }
+
+    /// Creates the swarm, and selects its context.
+    ///
+    /// # Errors
+    /// Fails at the first step that fails. The same command then continues.
+    pub async fn apply(mut self) -> Result<(), Error> {
+        let steps = async {
+            let manager = self.setup.apply(&Locator::default()).await?;
+            self.save_context(&manager).await?;
+            // An address never moves back, so its first holder is chosen only when all nodes are there.
+            let addresses = &self.setup.request.floating;
+            let add_addresses = async || add_floating_addresses(&manager, addresses).await.map(|()| true);
+            wait_until("the swarm has its floating addresses", add_addresses).await?;
+            self.try_context().await
+        };
+        runner::apply(Operation::Steps, steps).await
+    }
+
+    async fn save_context(&self, manager: &Client) -> Result<(), Error> {
+        let config = self.selection.config_dir();
+        let swarm = fetch_swarm(manager).await?.cluster.id;
+        let known = config.swarm_context(&self.context)?.filter(|context| context.swarm == swarm);
+        let mut managers = known.map(|context| context.managers).unwrap_or_default();
+        self.setup.add_managers(&mut managers);
+        config.save_swarm_context(&SwarmContext { name: self.context.clone(), swarm, managers })?;
+        config.select_context(&self.context)
+    }
+
+    /// Logs in anew, as the user's next command will.
+    async fn try_context(&self) -> Result<(), Error> {
+        let name = &self.context;
+        let endpoint = self.selection.endpoint()?;
+        if endpoint.swarm_context().is_some_and(|selected| selected.name == *name) {
+            return Client::connect(endpoint).await.map(drop);
+        }
+        note(&format!("WARNING: a flag or a variable selects {} instead; use --context {name}", endpoint.address()));
+        Ok(())
+    }
+}
+
+/// Adds those of the addresses that the swarm lacks.
+async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Result<(), Error> {
+    let mut cluster = fetch_swarm(manager).await?.cluster;
+    let stored = cluster.spec.labels.get(FLOATING_ADDRESSES).map_or("", String::as_str);
+    let mut all: Vec<IpAddr> = stored.split(',').filter_map(|address| address.trim().parse().ok()).collect();
+    let count = all.len();
+    for address in addresses {
+        if !all.contains(address) {
+            all.push(*address);
+        }
+    }
+    if all.len() > count {
+        let list: Vec<String> = all.iter().map(IpAddr::to_string).collect();
+        cluster.spec.labels.insert(FLOATING_ADDRESSES.to_owned(), list.join(","));
+        let call = manager.post("/swarm/update", "add the floating addresses");
+        call.query("version", cluster.version.index.to_string()).json(&cluster.spec).done().await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! What is known of a host before it joins a swarm. Does no I/O.
+
+use std::net::IpAddr;
+
+use ipnet::Ipv4Net;
+use shoal_api::types::{DoctorCheck, LocalNodeState, SwarmInfo};
+
+use crate::firewall::{Firewall, Port};
+use crate::probe::Target;
+use crate::subnets;
+
+/// The state of a host before the command changes it.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub(crate) destination: String,
+    pub(crate) name: String,
+    /// The addresses that other hosts might reach, starting with the one that `ssh` did.
+    pub(crate) addresses: Vec<IpAddr>,
+    pub routes: Vec<Ipv4Net>,
+    /// Seconds by which the host's clock differs from this machine's.
+    pub(crate) clock_skew: u64,
+    pub(crate) firewall: Option<Firewall>,
+    /// The user who logs in, if that one cannot use the API's socket yet.
+    pub(crate) user_without_access: Option<String>,
+    /// Empty if Shoal is not installed.
+    pub(crate) installed_version: String,
+    /// `None` unless the daemon runs.
+    pub swarm: Option<SwarmInfo>,
+    pub(crate) has_swarm_data: bool,
+    pub(crate) is_in_docker_swarm: bool,
+    /// `None` for a host that is in a swarm, or that the new programs could not check.
+    pub(crate) trial: Option<Trial>,
+}
+
+/// The results of running the uploaded programs on a host, before they are installed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trial {
+    pub(crate) package: String,
+    pub(crate) version: String,
+    /// The daemon runs, and the installed programs are the package's.
+    pub(crate) is_current: bool,
+    pub(crate) checks: Vec<DoctorCheck>,
+    pub(crate) ports_in_use: Vec<Port>,
+    /// What this host does not reach.
+    pub(crate) unreachable: Vec<Target>,
+}
+
+impl Facts {
+    pub(crate) fn is_in_a_swarm(&self) -> bool {
+        let in_shoal =
+            self.swarm.as_ref().map_or(self.has_swarm_data, |it| it.local_node_state != LocalNodeState::Inactive);
+        in_shoal || self.is_in_docker_swarm
+    }
+
+    /// Parses the output of the survey's script, which ran between the Unix times `start` and `end` of this machine.
+    pub(crate) fn parse(output: &str, user: &str, start: u64, end: u64) -> Self {
+        let mut facts = Self::default();
+        for line in output.lines() {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            match words.as_slice() {
+                ["time", time] => {
+                    facts.clock_skew =
+                        time.parse().map_or(0, |time: u64| time.abs_diff(time.clamp(start, end.max(start))))
+                }
+                ["name", name @ ..] => facts.name = name.join(" "),
+                ["groups", groups @ ..] if user != "root" && !groups.contains(&"docker") => {
+                    facts.user_without_access = Some(user.to_owned());
+                }
+                ["version", _, version, ..] => facts.installed_version = (*version).to_owned(),
+                ["address", _, interface, _, address, flags @ ..] => {
+                    let is_transient = flags.iter().any(|flag| ["temporary", "deprecated"].contains(flag));
+                    if !is_transient && !is_container_interface(interface) {
+                        facts.addresses.extend(address.split('/').next().and_then(|it| it.parse::<IpAddr>().ok()));
+                    }
+                }
+                ["route", subnet, ..] => facts.routes.extend(subnets::parse(subnet)),
+                ["firewall", name] => facts.firewall = Firewall::named(name),
+                ["running"] => facts.swarm = Some(SwarmInfo::default()),
+                ["shoal-swarm"] => facts.has_swarm_data = true,
+                ["docker-swarm"] => facts.is_in_docker_swarm = true,
+                _ => {}
+            }
+        }
+        facts
+    }
+}
+
+/// Recognizes the bridges of Docker, libvirt and Shoal, which do not connect to other hosts.
+fn is_container_interface(name: &str) -> bool {
+    let has_tag = name.get(2..8).is_some_and(|tag| tag.bytes().all(|digit| digit.is_ascii_hexdigit()));
+    (name.starts_with('s') && has_tag) || ["docker", "br-", "virbr"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_addresses_outside_of_container_bridges_are_candidates() {
+        let output = r"time 1000
+name host1
+groups admin sudo
+version shoald 0.2.0
+address 2: eth0    inet 192.0.2.1/24 brd 192.0.2.255 scope global eth0\       valid_lft forever
+address 2: eth0    inet6 2001:db8::9/64 scope global temporary dynamic \       valid_lft 60sec
+address 2: eth0    inet6 2001:db8::1/64 scope global \       valid_lft forever
+address 3: docker0    inet 172.17.0.1/16 scope global docker0\       valid_lft forever
+address 4: sb671866    inet 172.18.0.1/16 scope global sb671866\       valid_lft forever
+address 5: tun0    inet 10.8.0.6 peer 10.8.0.5/32 scope global tun0\       valid_lft forever
+route default via 192.0.2.254 dev eth0
+route 10.8.0.5 dev tun0 proto kernel
+route 192.0.2.0/24 dev eth0 proto kernel
+shoal-swarm
+firewall ufw
+";
+        let facts = Facts::parse(output, "admin", 1030, 1031);
+        let addresses: Vec<String> = facts.addresses.iter().map(IpAddr::to_string).collect();
+        assert_eq!(addresses, ["192.0.2.1", "2001:db8::1", "10.8.0.6"]);
+        assert_eq!(facts.routes.iter().map(Ipv4Net::to_string).collect::<Vec<_>>(), ["10.8.0.5/32", "192.0.2.0/24"]);
+        assert_eq!((facts.clock_skew, facts.firewall), (30, Some(Firewall::Ufw)));
+        assert_eq!((facts.user_without_access.as_deref(), facts.installed_version.as_str()), (Some("admin"), "0.2.0"));
+        assert!(facts.is_in_a_swarm(), "a stopped daemon's data counts");
+    }
+}

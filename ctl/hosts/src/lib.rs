@@ -1,0 +1,47 @@
+//! Sets hosts up and maintains them over SSH.
+//!
+//! Each procedure has one shape. `gather` logs in and collects facts, without changing a host. The decisions are made
+//! without I/O, in `plan` and `addresses` for new hosts and in `spare` for restarts. `apply` then takes steps that look at
+//! the real state first, so a second run continues an interrupted one.
+//!
+//! [`Creation`] and [`Addition`] share a [`Setup`], which a migration uses too. [`Upgrade`] and [`Reboot`] share the loop in
+//! `rolling`. All steps run under the [`runner`].
+
+mod add;
+mod addresses;
+mod context;
+mod create;
+mod facts;
+mod findings;
+mod firewall;
+pub mod limits;
+mod locate;
+mod nodes;
+mod package;
+mod plan;
+mod probe;
+mod reboot;
+mod retire;
+mod rolling;
+pub mod runner;
+mod setup;
+mod spare;
+mod ssh;
+pub mod subnets;
+mod survey;
+mod upgrade;
+
+pub use add::Addition;
+pub use create::{Creation, NewSwarm};
+pub use facts::Facts;
+pub use findings::{Finding, Findings, Severity};
+pub use locate::Locator;
+pub use plan::Takeover;
+pub use probe::serve_probes;
+pub use reboot::Reboot;
+pub use retire::Retirement;
+pub use rolling::{RolloutOptions, RolloutPlan};
+pub use setup::{Setup, SetupOptions};
+pub use ssh::{Connection, Destination, Session, Ssh};
+pub use survey::SurveyedHost;
+pub use upgrade::Upgrade;

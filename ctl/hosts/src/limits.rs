@@ -1,0 +1,23 @@
+//! The limits and timeouts of the procedures on hosts, each with its reason.
+
+use std::time::Duration;
+
+/// The hosts that one command sets up. It keeps about five `ssh` processes for each, and tests every pair.
+pub const HOSTS_AT_ONCE_MAX: usize = 50;
+/// Logins in progress. By default, a jump host's sshd starts to refuse them at 10.
+pub(crate) const CONCURRENT_LOGINS_MAX: usize = 8;
+/// The open files that are requested for those processes and tests. It is the most that macOS grants.
+pub(crate) const HOST_FILES_MAX: u64 = 10_240;
+/// The output of a script on a host. The longest is a list of routes, or of ports to test.
+pub(crate) const HOST_OUTPUT_BYTES_MAX: u64 = 4 << 20;
+/// The time in which a port must answer a test. It allows for a lost SYN.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const PROBE_RESEND_INTERVAL: Duration = Duration::from_millis(200);
+/// The difference between a host's clock and this machine's that gets a warning. The managers report the same.
+pub(crate) const CLOCK_SKEW_WARNED_SECONDS: u64 = 5;
+/// How long a node may take to become ready or change its role. A new manager first receives the swarm's state.
+pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between polls during an upgrade or a reboot. Each lists all nodes or services, or tries to log in.
+pub(crate) const HOST_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Rebalancing is over when no task has moved for this long. The managers start each move as the last one ends.
+pub(crate) const REBALANCE_QUIET: Duration = Duration::from_secs(2);

@@ -1,0 +1,110 @@
+//! Finds the chosen addresses that some host does not reach, and says which firewall to open.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use shoal_api::types::{DoctorKind, DoctorStatus, Node};
+use shoal_console::error::daemon_text::doctor_kind;
+
+use super::Plan;
+use crate::facts::{Facts, Trial};
+use crate::findings::Severity;
+use crate::firewall::Firewall;
+
+const ALLOW_BY_HAND: &str = "allow that between the hosts, in their own firewalls and in those of the network";
+
+/// What the command does to the hosts' ufw and firewalld.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Firewalls {
+    /// The addresses behind them are checked again afterwards.
+    WillBeOpened,
+    Stay,
+}
+
+impl Plan {
+    /// Reports the new hosts and the nodes that cannot be reached.
+    pub(crate) fn check_paths(&mut self, hosts: &[&Facts], nodes: &[Node], firewalls: Firewalls) {
+        for (index, host) in hosts.iter().enumerate() {
+            let Some(trial) = &host.trial else { continue };
+            let address = self.steps[index].address;
+            match host.firewall {
+                None => {
+                    if let Some(problem) = self.blockage(hosts, &host.name, address) {
+                        self.findings.refuse(&host.name, problem, ALLOW_BY_HAND);
+                    }
+                }
+                Some(firewall) if firewalls == Firewalls::Stay => {
+                    self.check_firewall(hosts, host, trial, address, firewall);
+                }
+                Some(_) => {}
+            }
+        }
+        if firewalls == Firewalls::Stay {
+            nodes.iter().for_each(|node| self.check_node(hosts, node));
+        }
+    }
+
+    /// A known firewall gets its rules printed, even if no probe has failed.
+    fn check_firewall(
+        &mut self,
+        hosts: &[&Facts],
+        host: &Facts,
+        trial: &Trial,
+        address: Option<IpAddr>,
+        firewall: Firewall,
+    ) {
+        let sources = self.sources(address);
+        if sources.is_empty() {
+            return;
+        }
+        let blockage = self.blockage(hosts, &host.name, address);
+        // A single new host has no other to test it, so its doctor decides.
+        let is_only_new_host = hosts.iter().filter(|host| host.trial.is_some()).count() == 1;
+        let is_blocked = blockage.is_some() || (is_only_new_host && denies_node_port(trial));
+        let severity = if is_blocked { Severity::Obstacle } else { Severity::Warning };
+        let problem = blockage.unwrap_or_else(|| "its firewall must admit the other nodes".to_owned());
+        let fix = format!("add --open-firewall, or run there:\n{}", firewall.rules(&self.openings, &sources));
+        self.findings.add(severity, &host.name, problem, fix);
+    }
+
+    /// The new hosts cannot join unless they reach the managers.
+    fn check_node(&mut self, hosts: &[&Facts], node: &Node) {
+        let name = &node.description.hostname;
+        let Some(problem) = self.blockage(hosts, name, node.status.addr.parse().ok()) else { return };
+        let new_steps = self.steps.iter().filter(|step| step.node.is_none());
+        let new_addresses: Vec<IpAddr> = new_steps.filter_map(|step| step.address).collect();
+        let rules = Firewall::Ufw.rules(&self.openings, &new_addresses);
+        let fix = format!("{ALLOW_BY_HAND}; --open-firewall does it for firewalld, and for ufw with:\n{rules}");
+        let severity = if node.manager_status.is_some() { Severity::Obstacle } else { Severity::Warning };
+        self.findings.add(severity, name, problem, fix);
+    }
+
+    /// Says which of the hosts cannot reach the named one at its address, and on which ports.
+    fn blockage(&self, hosts: &[&Facts], name: &str, address: Option<IpAddr>) -> Option<String> {
+        let address = address?;
+        let needed_ports = self.openings.ports();
+        let mut senders = BTreeSet::new();
+        let mut closed_ports = BTreeSet::new();
+        for sender in hosts {
+            for target in sender.trial.iter().flat_map(|trial| &trial.unreachable) {
+                let is_of_daemon = target.token.is_empty();
+                let is_needed = is_of_daemon || needed_ports.contains(&target.port);
+                if target.host == name && target.address == address && is_needed {
+                    senders.insert(sender.name.as_str());
+                    closed_ports.insert(target.port.to_string());
+                }
+            }
+        }
+        if closed_ports.is_empty() {
+            return None;
+        }
+        let senders = Vec::from_iter(senders).join(", ");
+        let closed_ports = Vec::from_iter(closed_ports).join(", ");
+        Some(format!("{senders} cannot reach it at {address} on {closed_ports}"))
+    }
+}
+
+fn denies_node_port(trial: &Trial) -> bool {
+    let mut failed = trial.checks.iter().filter(|check| check.status != DoctorStatus::Ok);
+    failed.any(|check| doctor_kind(check) == Some(DoctorKind::NodePortOpen))
+}

@@ -1,0 +1,136 @@
+//! Logs in to every host of Docker's swarm, and connects to both daemons on each.
+
+use futures_util::future::join_all;
+use shoal_api::types::{LocalNodeState, Node, SystemInfo};
+use shoal_client::Client;
+use shoal_client::nodes::list_nodes;
+use shoal_console::error::Error;
+use shoal_hosts::limits::HOSTS_AT_ONCE_MAX;
+use shoal_hosts::{Destination, Locator, Ssh, SurveyedHost, runner};
+use shoal_syntax::label::SSH;
+
+/// The hosts of one migration. They are identified by their host names, which are the same in both systems.
+#[derive(Debug)]
+pub struct Fleet {
+    /// Starts with the destination that the user has named.
+    pub(crate) hosts: Vec<SurveyedHost>,
+}
+
+impl Fleet {
+    /// Logs in to the destination, and then to the other nodes of its swarm.
+    ///
+    /// # Errors
+    /// Fails with every host that cannot be reached.
+    pub async fn connect(ssh: &Ssh, destination: &Destination, locator: &Locator) -> Result<Self, Error> {
+        let (fleet, unreached) = Self::connect_some(ssh, destination, locator).await?;
+        Error::all(unreached).map(|()| fleet)
+    }
+
+    /// Returns the hosts that can be reached, and an error for each of the others.
+    pub(crate) async fn connect_some(
+        ssh: &Ssh,
+        destination: &Destination,
+        locator: &Locator,
+    ) -> Result<(Self, Vec<Error>), Error> {
+        let first = survey(ssh, destination).await?;
+        let nodes = nodes_of(&first).await?;
+        locator.check(&nodes)?;
+        if nodes.len() > HOSTS_AT_ONCE_MAX {
+            return Err(Error::Task {
+                message: format!("the swarm has {} nodes, and at most {HOSTS_AT_ONCE_MAX} can move", nodes.len()),
+                hint: "drain and remove the others, and add them with `shoal node add` afterwards".to_owned(),
+            });
+        }
+        let reach = async |node: &Node| {
+            let name = &node.description.hostname;
+            let failed = |problem: String| Error::Task {
+                message: format!("node {name}: {problem}"),
+                hint: "say how ssh reaches it with --ssh NODE=DESTINATION, or remove a lost node with `docker node rm`"
+                    .to_owned(),
+            };
+            let destination = locator.destination(first.docker().or(first.shoal())?, node)?;
+            let host = survey(ssh, &destination).await.map_err(|error| failed(error.to_string()))?;
+            if host.name() != name {
+                return Err(failed(format!("{destination} has the host name {}", host.name())));
+            }
+            Ok(host)
+        };
+        let others = nodes.iter().filter(|node| node.description.hostname != first.name());
+        let outcomes = join_all(others.map(reach)).await;
+        let mut hosts = vec![first];
+        let mut unreached = Vec::new();
+        hosts.extend(runner::keep_failures(outcomes, &mut unreached));
+        Ok((Self { hosts }, unreached))
+    }
+
+    pub(crate) fn host(&self, name: &str) -> Result<&SurveyedHost, Error> {
+        let found = self.hosts.iter().find(|host| host.name() == name);
+        found.ok_or_else(|| Error::NotFound { kind: "node", name: name.to_owned() })
+    }
+
+    /// Returns a manager of Docker's swarm, or the single host's dockerd.
+    pub(crate) fn docker(&self) -> Result<&Client, Error> {
+        self.hosts[0].docker()
+    }
+
+    /// Returns a manager of Shoal's swarm.
+    pub(crate) fn shoal(&self) -> Result<&Client, Error> {
+        self.hosts[0].shoal()
+    }
+
+    /// Like [`Self::shoal`], but `None` if there was no swarm when the command logged in.
+    pub(crate) fn swarm(&self) -> Option<&Client> {
+        if is_manager(&self.hosts[0]) { self.shoal().ok() } else { None }
+    }
+}
+
+fn is_manager(host: &SurveyedHost) -> bool {
+    host.facts.swarm.as_ref().is_some_and(|swarm| swarm.control_available)
+}
+
+async fn survey(ssh: &Ssh, destination: &Destination) -> Result<SurveyedHost, Error> {
+    let mut host = SurveyedHost::survey(ssh, destination).await?;
+    if let Ok(docker) = host.connection.docker_client().await {
+        let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
+        // Only shoald reports a format version.
+        if info.format_version == 0 {
+            host.docker = Some(docker);
+        }
+    }
+    Ok(host)
+}
+
+/// Returns the nodes of Docker's swarm or, once that is gone, of Shoal's. Each has the destination that Shoal has stored.
+async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
+    let in_shoal = if is_manager(host) { list_nodes(host.shoal()?).await? } else { Vec::new() };
+    if is_manager(host) && host.docker.is_none() {
+        return Ok(in_shoal);
+    }
+    let swarm = host.docker()?.get("/info", "ask dockerd").fetch::<SystemInfo>().await?.swarm;
+    if swarm.local_node_state == LocalNodeState::Inactive {
+        return Ok(in_shoal);
+    }
+    if !swarm.control_available {
+        return Err(Error::Task {
+            message: format!("{} is not a working manager of Docker's swarm", host.name()),
+            hint: "name a host on which `docker node ls` works".to_owned(),
+        });
+    }
+    let mut nodes = match list_nodes(host.docker()?).await {
+        // An interrupted `finish` may have cost Docker its quorum.
+        Err(_) if is_manager(host) => return Ok(in_shoal),
+        outcome => outcome?,
+    };
+    for node in &mut nodes {
+        // The status of a leader can have the address 0.0.0.0.
+        let manager = node.manager_status.as_ref().and_then(|status| status.addr.parse::<std::net::SocketAddr>().ok());
+        if let Some(address) = manager {
+            node.status.addr = address.ip().to_string();
+        }
+        let twin = in_shoal.iter().find(|twin| twin.description.hostname == node.description.hostname);
+        if let Some(destination) = twin.and_then(|twin| twin.spec.labels.get(SSH)) {
+            node.spec.labels.insert(SSH.to_owned(), destination.clone());
+        }
+    }
+    Ok(nodes)
+}

@@ -1,0 +1,21 @@
+//! The limits and timeouts of a migration, each with its reason.
+
+use std::time::Duration;
+
+/// The free space that must remain after a migration's copies, for logs and for what is written during the move.
+pub(crate) const DISK_RESERVE_BYTES: u64 = 512 << 20;
+/// A container that has written more than this outside of its named volumes probably keeps data there.
+pub(crate) const UNCOPIED_BYTES_WARNED: i64 = 1 << 20;
+/// The pause between two views of a group that is moving. It adds to the group's downtime.
+pub(crate) const CUTOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a group may take to stop. The daemons kill it after its grace period, so this only ends a hang.
+pub(crate) const CUTOVER_STOP_TIMEOUT: Duration = Duration::from_mins(15);
+/// Each stop takes a session until it ends, and sshd allows ten for a login.
+pub(crate) const CONTAINER_STOPS_AT_ONCE: usize = 3;
+/// Copies of a volume while its group serves. Under a steady load, more do not get shorter.
+pub(crate) const LIVE_COPIES_MAX: usize = 4;
+/// After a copy as short as this, another would not shorten the final one.
+pub(crate) const SHORT_COPY: Duration = Duration::from_millis(500);
+/// A migration's own part of a group's pause, and Docker's default time between SIGTERM and SIGKILL.
+pub(crate) const HANDOVER_SECONDS: i64 = 3;
+pub(crate) const STOP_GRACE_SECONDS: i64 = 10;

@@ -1,0 +1,87 @@
+//! The flags that the commands for hosts share, and their question before they change anything.
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+
+use clap::Args;
+use shoal_console::error::Error;
+use shoal_console::streams::{agrees, note};
+use shoal_hosts::{Destination, Locator, SetupOptions};
+
+#[derive(Args, Debug)]
+pub(crate) struct ConfirmFlags {
+    /// Check the hosts and show the plan, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl ConfirmFlags {
+    /// Returns whether to carry out the plan that was just shown. Fails if the user declines.
+    pub(super) fn proceed(&self) -> Result<bool, Error> {
+        if self.dry_run {
+            note("Nothing was changed, because this is a dry run.");
+            return Ok(false);
+        }
+        confirm(self.yes, "Continue?").map(|()| true)
+    }
+}
+
+/// Returns whether a command with this value of `--yes` asks its questions.
+pub(crate) fn asks(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// Fails if the user is asked, and declines.
+pub(crate) fn confirm(yes: bool, question: &str) -> Result<(), Error> {
+    if asks(yes) && !agrees(question)? {
+        return Err(Error::Activity { message: "the plan was declined, and nothing was changed".to_owned() });
+    }
+    Ok(())
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LocateFlags {
+    /// How ssh reaches a node ("NODE=DESTINATION") (default: its label shoal.ssh, or else its address)
+    #[arg(long, value_name = "list", value_parser = node_and_destination)]
+    ssh: Vec<(String, Destination)>,
+    /// The user who logs in to the nodes that --ssh does not name (default: the label's, or else the context's)
+    #[arg(long, value_name = "string")]
+    ssh_user: Option<String>,
+}
+
+fn node_and_destination(text: &str) -> Result<(String, Destination), String> {
+    let (node, destination) = text.split_once('=').ok_or("write NODE=DESTINATION, such as host1=admin@192.0.2.1")?;
+    Ok((node.to_owned(), destination.parse().map_err(|error| format!("{error}"))?))
+}
+
+impl From<LocateFlags> for Locator {
+    fn from(flags: LocateFlags) -> Self {
+        Self { destinations: flags.ssh, user: flags.ssh_user }
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct PackageFlags {
+    /// A release file, or a directory of them, beside its SHA256SUMS (default: the current directory, and the files
+    /// that the install script has kept)
+    #[arg(long, value_name = "path")]
+    pub(super) package: Vec<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SetupFlags {
+    /// Allow the swarm's ports between the nodes in ufw or firewalld
+    #[arg(long)]
+    open_firewall: bool,
+    #[command(flatten)]
+    packages: PackageFlags,
+}
+
+impl From<SetupFlags> for SetupOptions {
+    fn from(flags: SetupFlags) -> Self {
+        Self { opens_firewalls: flags.open_firewall, packages: flags.packages.package }
+    }
+}

@@ -1,0 +1,110 @@
+//! `shoal swarm upgrade`, `shoal node reboot` and `shoal node retire`.
+
+use std::time::Duration;
+
+use clap::Args;
+use shoal_client::Client;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{note, print_line};
+use shoal_hosts::{Reboot, Retirement, RolloutOptions, RolloutPlan, Ssh, Upgrade};
+
+use super::flags::{ConfirmFlags, LocateFlags, PackageFlags};
+use crate::flags::duration::PositiveNanoseconds;
+
+#[derive(Args, Debug)]
+struct RollingFlags {
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+    #[command(flatten)]
+    locate: LocateFlags,
+    /// How long to wait for a host to return, or for tasks to move or start
+    #[arg(long, value_name = "duration", default_value = "15m")]
+    timeout: PositiveNanoseconds,
+}
+
+impl RollingFlags {
+    fn options(&self) -> RolloutOptions {
+        let timeout = Duration::from_nanos(self.timeout.0.unsigned_abs());
+        RolloutOptions { locator: self.locate.clone().into(), timeout }
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct UpgradeArgs {
+    #[command(flatten)]
+    packages: PackageFlags,
+    #[command(flatten)]
+    rolling: RollingFlags,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RebootArgs {
+    /// Reboot every node
+    #[arg(long, conflicts_with = "nodes")]
+    all: bool,
+    /// A shell command to run as root before each reboot, without a terminal; its failure stops the reboots
+    #[arg(long, value_name = "command")]
+    run: Option<String>,
+    #[command(flatten)]
+    rolling: RollingFlags,
+    /// Names or IDs
+    #[arg(required_unless_present = "all", value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RetireArgs {
+    /// Move tasks with their local volumes to other nodes
+    #[arg(long)]
+    move_volumes: bool,
+    #[command(flatten)]
+    locate: LocateFlags,
+    /// The node's name or ID
+    #[arg(value_name = "NODE")]
+    node: String,
+}
+
+pub(crate) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<u8, Error> {
+    let mut upgrade = Upgrade::gather(client, &args.packages.package, args.rolling.options()).await?;
+    if upgrade.is_done() {
+        print_line("Every host already runs this release.")?;
+        return Ok(EXIT_SUCCESS);
+    }
+    print_plan(&upgrade.plan().await?)?;
+    if args.rolling.confirm.proceed()? {
+        upgrade.apply().await?;
+        print_line("The swarm is upgraded.")?;
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+pub(crate) async fn reboot(args: RebootArgs, client: &Client) -> Result<u8, Error> {
+    let mut reboot = Reboot::gather(client, &args.nodes, args.run, args.rolling.options()).await?;
+    print_plan(&reboot.plan().await?)?;
+    if args.rolling.confirm.proceed()? && !reboot.is_empty() {
+        reboot.apply().await?;
+        print_line("The reboots are finished.")?;
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Error> {
+    let ssh = Ssh::new(&client.endpoint().config)?;
+    let Some(retirement) = Retirement::gather(&ssh, client, &args.node, args.move_volumes, args.locate.into()).await?
+    else {
+        print_line(&format!("The swarm has no node {}, so nothing was done.", args.node))?;
+        return Ok(EXIT_SUCCESS);
+    };
+    retirement.apply().await?;
+    if retirement.leaves_two_managers() {
+        note("WARNING: the swarm has two managers, so losing either one blocks all changes; promote a third");
+    }
+    print_line(&format!("Node {} is retired.", retirement.name()))?;
+    Ok(EXIT_SUCCESS)
+}
+
+fn print_plan(plan: &RolloutPlan) -> Result<(), Error> {
+    plan.lines.iter().try_for_each(|line| print_line(line))?;
+    plan.warnings.iter().for_each(|warning| note(&format!("WARNING: {warning}")));
+    Ok(())
+}

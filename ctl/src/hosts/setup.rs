@@ -1,0 +1,98 @@
+//! `shoal swarm create` and `shoal node add`.
+
+use std::net::IpAddr;
+
+use clap::Args;
+use shoal_api::types::NodeRole;
+use shoal_client::Client;
+use shoal_client::select::Selection;
+use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::streams::{print, print_line};
+use shoal_hosts::{Addition, Creation, Destination, NewSwarm, Ssh};
+
+use super::flags::{ConfirmFlags, LocateFlags, SetupFlags};
+use crate::flags::enum_value::parse_enum;
+
+#[derive(Args, Debug)]
+struct JoinFlags {
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+    #[command(flatten)]
+    setup: SetupFlags,
+    /// [USER@]HOST or ssh://[USER@]HOST[:PORT], where the user is root or may use sudo
+    #[arg(required = true, value_name = "DESTINATION")]
+    destinations: Vec<Destination>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CreateArgs {
+    /// Name of the context to create and select
+    #[arg(long, value_name = "string", default_value = "shoal", value_parser = context_name)]
+    context: String,
+    /// An unused IP address that follows the serving nodes
+    #[arg(long, value_name = "ip")]
+    floating_address: Vec<IpAddr>,
+    /// How many of the first hosts become managers (default: 3, or 1 with fewer hosts)
+    #[arg(long, value_name = "uint")]
+    managers: Option<usize>,
+    #[command(flatten)]
+    join: JoinFlags,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct AddArgs {
+    /// Role of the new nodes ("worker", "manager") (default: worker, unless they complete three managers)
+    #[arg(long, value_name = "string", value_parser = parse_enum::<NodeRole>)]
+    role: Option<NodeRole>,
+    #[command(flatten)]
+    join: JoinFlags,
+    #[command(flatten)]
+    locate: LocateFlags,
+}
+
+/// Accepts the names that `docker context create` does.
+fn context_name(name: &str) -> Result<String, &'static str> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);
+    let starts_well = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
+    if name.len() > 1 && starts_well && name.chars().all(is_allowed) && name != "default" {
+        return Ok(name.to_owned());
+    }
+    Err("use two or more letters, digits and \"_.+-\", starting with a letter or digit, and not \"default\"")
+}
+
+pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8, Error> {
+    let CreateArgs { context, floating_address, managers, join } = args;
+    let JoinFlags { confirm, setup, destinations } = join;
+    if let Some(count) = managers.filter(|count| !(1..=destinations.len()).contains(count)) {
+        let hint = format!("choose from 1 to {}, the number of hosts", destinations.len());
+        return Err(Error::usage(format!("invalid value {count} for --managers"), hint));
+    }
+    let ssh = Ssh::new(&selection.config_dir())?;
+    let swarm = NewSwarm { context: context.clone(), destinations, managers, floating_addresses: floating_address };
+    let mut creation = Creation::gather(&ssh, selection, swarm, &setup.into()).await?;
+    if let Some(plan) = creation.setup.describe() {
+        print(&format!("{plan}The context {context:?} becomes the current one, for `docker` too.\n"))?;
+    }
+    creation.setup.check()?;
+    if confirm.proceed()? {
+        creation.apply().await?;
+        print_line("The swarm is ready. Deploy a Compose project with `shoal up`.")?;
+    }
+    Ok(EXIT_SUCCESS)
+}
+
+pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
+    let JoinFlags { confirm, setup, destinations } = args.join;
+    let ssh = Ssh::new(&client.endpoint().config)?;
+    let mut addition =
+        Addition::gather(&ssh, client, &destinations, args.role, &setup.into(), args.locate.into()).await?;
+    if let Some(plan) = addition.setup.describe() {
+        print(&plan)?;
+    }
+    addition.setup.check()?;
+    if confirm.proceed()? {
+        addition.apply().await?;
+        print_line("The nodes are ready.")?;
+    }
+    Ok(EXIT_SUCCESS)
+}
