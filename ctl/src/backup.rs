@@ -4,7 +4,7 @@ mod list;
 mod watch;
 
 use clap::{Args, Subcommand};
-use shoal_api::types::Protection;
+use shoal_api::types::BackupStatus;
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{agrees, print_line};
@@ -117,7 +117,7 @@ fn service_path(service: &str) -> String {
 }
 
 /// Without a path, it returns all slots.
-async fn fetch_status(client: &Client, path: Option<&str>) -> Result<Vec<Protection>, Error> {
+async fn fetch_status(client: &Client, path: Option<&str>) -> Result<Vec<BackupStatus>, Error> {
     client
         .get(format!("{}/protection", path.unwrap_or("/shoal")), "read the state of backups and standby copies")
         .fetch()
@@ -175,10 +175,10 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
     let path = service_path(&args.service);
     let mut is_forced = args.force;
     // In the other cases, the managers say why they refuse.
-    if let [slot @ Protection { standby: Some(copy), .. }] =
+    if let [slot @ BackupStatus { standby: Some(copy), .. }] =
         &fetch_status(client, Some(&path)).await.map_err(Error::or_unsupported)?[..]
     {
-        let Protection { subject, node, standby_node, .. } = slot;
+        let BackupStatus { subject, node, standby_node, .. } = slot;
         let loses_writes = !slot.node_up || slot.data_missing;
         let consequence = if !loses_writes {
             format!("{node} is up, and sends its later writes first")

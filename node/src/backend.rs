@@ -10,6 +10,7 @@ mod audit;
 mod audit_copies;
 mod audit_notes;
 mod backup;
+mod backups;
 mod build;
 mod buildkit;
 mod container_create;
@@ -29,7 +30,6 @@ mod networks;
 mod peer_service;
 mod plugins;
 mod port_forward;
-mod protection;
 mod releases;
 mod remote;
 mod routes;
@@ -67,6 +67,7 @@ use crate::swarm::SwarmHandle;
 use access::Access;
 use alerts::Alerts;
 use audit::Audit;
+use backups::Backups;
 use build::Builds;
 use containers::Containers;
 use files::Files;
@@ -78,7 +79,6 @@ use moves::Moves;
 use networks::Networks;
 pub(crate) use peer_service::serve_nodes;
 use plugins::Plugins;
-use protection::Protections;
 use releases::Releases;
 use remote::{NodeQueries, Remote};
 use routes::Routes;
@@ -131,7 +131,7 @@ impl Daemon {
         let plugins = Arc::new(Plugins { managed: managed_plugins, worker: worker.clone() });
         let builds = Arc::new(Builds { builder: builder.clone(), buildkit, networks: networks.clone() });
         let admin = Arc::new(SwarmAdmin { swarm: swarm.clone(), worker: worker.clone() });
-        let protection = Arc::new(Protections::new(nodes.clone(), worker.clone()));
+        let backups = Arc::new(Backups::new(nodes.clone(), worker.clone()));
         let routes = Arc::new(Routes { nodes: nodes.clone(), proxy: worker.proxy().clone() });
         let image_watch =
             Arc::new(ImageWatch { swarm: swarm.clone(), images: images.clone(), checks: ImageChecks::default() });
@@ -145,7 +145,7 @@ impl Daemon {
         let doctor = SwarmDoctor {
             swarm: swarm.clone(),
             nodes: admin.clone(),
-            protection: protection.clone(),
+            backups: backups.clone(),
             routes: routes.clone(),
             users: users.clone(),
         };
@@ -170,7 +170,7 @@ impl Daemon {
             moves: Arc::new(Moves { nodes: nodes.clone(), worker: worker.clone() }),
             networks,
             plugins: plugins.clone(),
-            protection,
+            backups,
             releases: Arc::new(Releases {
                 images: images.clone(),
                 settings: settings.clone(),

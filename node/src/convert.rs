@@ -6,6 +6,7 @@
 
 mod alert;
 mod availability;
+mod backups;
 mod ca;
 mod cluster;
 mod container;
@@ -34,7 +35,6 @@ mod name_generator;
 mod network;
 mod network_inspect;
 mod node;
-mod protection;
 mod ps;
 mod release;
 mod route;
@@ -54,6 +54,7 @@ mod volume_record;
 
 pub(crate) use alert::{channel, problem, silence, swarm_summary};
 pub use availability::availability;
+pub use backups::backup_status;
 pub use ca::{RootCas, rotation_target};
 pub use cluster::{cluster_info, cluster_spec, join_tokens};
 pub(crate) use container::api_mount;
@@ -74,7 +75,6 @@ pub use name_generator::generate_name;
 pub use network::{host_verification, network_resource, network_spec, task_endpoint};
 pub use network_inspect::{assigned_network, is_used, network_containers, network_peers, network_services};
 pub use node::{node, node_spec};
-pub use protection::protection;
 pub use ps::{PsContext, process_list};
 pub use release::{api_home, api_revision, one_off, release_policy};
 pub(crate) use release::{changed_fields, changed_service_fields};

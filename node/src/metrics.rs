@@ -4,6 +4,7 @@
 //! module reads the daemon's state, `server` speaks HTTP, and the others convert that state to series. A source that
 //! does not respond in time is omitted, so a node without a quorum still serves its own series.
 
+mod backups;
 mod containers;
 mod family;
 mod format;
@@ -13,7 +14,6 @@ mod local_node;
 mod node_loss;
 mod pending;
 mod problems;
-mod protection;
 mod recent;
 mod routes;
 mod server;
@@ -42,13 +42,13 @@ use crate::image_checks::ImageChecks;
 use crate::limits::metrics::SOURCE_TIMEOUT;
 use crate::settings::Settings;
 use crate::swarm::SwarmHandle;
+use backups::BackupSeries;
 use containers::ContainerMetrics;
 use history::History;
 use left_behind::LeftBehindSeries;
 use local_node::{LocalNodeSeries, RaftSample};
 use node_loss::NodeLossCache;
 use problems::ProblemSeries;
-use protection::ProtectionSeries;
 use recent::Recent;
 use routes::{ProxySeries, RouteSeries};
 use services::ServiceSeries;
@@ -95,7 +95,7 @@ struct Sources {
     history: History,
     image_checks: ImageChecks,
     snapshot: Recent<LeaderSnapshot>,
-    stored: Recent<(LeftBehindSeries, RouteSeries, ProtectionSeries)>,
+    stored: Recent<(LeftBehindSeries, RouteSeries, BackupSeries)>,
     node_loss: Mutex<NodeLossCache>,
 }
 
@@ -117,10 +117,10 @@ impl server::Source for Sources {
             registry.register_collector(Box::new(problems));
             registry.register_collector(Box::new(services));
             registry.register_collector(Box::new(nodes));
-            if let Some((left_behind, routes, protection)) = stored.map(Arc::unwrap_or_clone) {
+            if let Some((left_behind, routes, backups)) = stored.map(Arc::unwrap_or_clone) {
                 registry.register_collector(Box::new(left_behind));
                 registry.register_collector(Box::new(routes));
-                registry.register_collector(Box::new(protection));
+                registry.register_collector(Box::new(backups));
             }
         }
         if let Some(proxy) = proxy {
@@ -157,7 +157,7 @@ impl Sources {
         Some(ProxySeries(timeout(SOURCE_TIMEOUT, proxy.query(Request::Stats)).await.ok().and_then(Result::ok)))
     }
 
-    async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries, ProtectionSeries)>> {
+    async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries, BackupSeries)>> {
         let manager = self.swarm.view().manager.clone()?;
         let take = async {
             let tables = manager.tables().await?;
@@ -165,7 +165,7 @@ impl Sources {
             Some((
                 left_behind,
                 RouteSeries(convert::route_list(&tables, &Rights::of(UserRole::Viewer, WHOLE_SWARM), "", "").routes),
-                ProtectionSeries::new(&tables, crate::swarm::now()),
+                BackupSeries::new(&tables, crate::swarm::now()),
             ))
         };
         timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take)).await.ok()?

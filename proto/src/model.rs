@@ -9,6 +9,7 @@ mod alert;
 mod assignment;
 mod attachment;
 mod autoscale;
+mod backup_record;
 mod canary;
 mod certificate;
 mod cidr;
@@ -41,7 +42,6 @@ mod node;
 mod old_messages;
 mod peers;
 mod problem;
-mod protection;
 mod release;
 mod route;
 mod route_options;
@@ -66,6 +66,10 @@ pub use assignment::{
 };
 pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment};
 pub use autoscale::{AutoscaleSettings, Scale};
+pub use backup_record::{
+    Activity, ActivityOutcome, ActivityView, BackupAction, BackupRecord, BackupView, RecoveryPoint, Standby, Switch,
+    SwitchCause, SwitchStage,
+};
 pub use canary::{Canary, CanaryDeadlines, CanaryStage, Share};
 pub use certificate::{AcmeOrder, Certificate, CertificateSubject, ChallengeRecord, Issued, SelfTest};
 pub use cidr::{Cidr, CidrError, address_tail};
@@ -101,8 +105,8 @@ pub use given_parts::GivenParts;
 pub use health_report::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Workload};
 pub use home::{Home, HomeView};
 pub use id::{
-    AlertChannelId, AttachmentId, CertificateId, ClusterId, ContainerKey, DataJobId, FloatingAddressId, HomeId, Id,
-    IdError, MoveId, NetworkId, NodeId, ProblemId, ProtectionId, RevisionEntryId, RevisionId, SecretOrConfigId,
+    AlertChannelId, AttachmentId, BackupRecordId, CertificateId, ClusterId, ContainerKey, DataJobId, FloatingAddressId,
+    HomeId, Id, IdError, MoveId, NetworkId, NodeId, ProblemId, RevisionEntryId, RevisionId, SecretOrConfigId,
     ServiceId, SilenceId, StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
@@ -128,10 +132,6 @@ pub use node::{
 };
 pub use peers::{PeerTable, Peers};
 pub use problem::{Announced, Problem, ProblemEnd, ProblemRecord, ProblemSubject, ProblemView};
-pub use protection::{
-    Activity, ActivityOutcome, ActivityView, Protection, ProtectionRequest, ProtectionView, RecoveryPoint, Standby,
-    Switch, SwitchCause, SwitchStage,
-};
 pub use release::{
     Condition, EntryStage, OneOff, Release, ReleaseFailure, ReleasePolicy, ReleaseTarget, RevisionEntry,
     RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,

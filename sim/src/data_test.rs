@@ -3,6 +3,7 @@
 
 mod alerts;
 mod autoscaling;
+mod backups;
 mod canaries;
 mod floating;
 mod generated;
@@ -17,7 +18,6 @@ mod moves;
 mod placement;
 mod project;
 mod projects;
-mod protection;
 mod releases;
 mod site;
 mod stops;

@@ -113,7 +113,7 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::FloatingAddress(difference) => format!("floating address {:?}", difference.after),
         Change::User(difference) => format!("user {:?}", difference.after),
         Change::StackPolicy(difference) => format!("policy {:?}", difference.after),
-        Change::Protection(difference) => format!("protection {:?}", difference.after),
+        Change::BackupRecord(difference) => format!("backup record {:?}", difference.after),
         Change::Certificate(difference) => format!("certificate {:?}", difference.after.as_ref().map(|it| &it.subject)),
         Change::VolumeRecord(difference) => match &difference.after {
             Some(record) => format!("volume {} on {}, current: {}", record.name, record.hostname, record.is_current),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{Protection, RecoveryPoint, StoredBackup, Timestamp};
+use shoal_api::types::{BackupStatus, RecoveryPoint, StoredBackup, Timestamp};
 use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
@@ -85,7 +85,7 @@ pub(super) async fn status(client: &Client, path: Option<&str>, format: &ListFor
     Ok(())
 }
 
-fn status_row(slot: &Protection) -> Row {
+fn status_row(slot: &BackupStatus) -> Row {
     let mut status: Vec<String> =
         slot.running.iter().map(|(name, activity)| format!("{name}: {}", activity.status)).collect();
     let switches = ["restore", "failover"].into_iter().filter_map(|name| Some((name, slot.last.get(name)?)));

@@ -1,6 +1,6 @@
 //! Follows a backup, a verification, a restore or a failover until it has ended. Ctrl-C stops only the watch.
 
-use shoal_api::types::{EndedActivity, Protection, RunningActivity};
+use shoal_api::types::{BackupStatus, EndedActivity, RunningActivity};
 use shoal_client::{Call, Client};
 use shoal_console::error::{Error, Operation};
 use shoal_console::escape;
@@ -20,7 +20,7 @@ pub(super) async fn follow(
     activity: &str,
     flags: &WaitFlags,
 ) -> Result<(), Error> {
-    let slots: Vec<Protection> = call.fetch().await?;
+    let slots: Vec<BackupStatus> = call.fetch().await?;
     if flags.detach {
         return slots.iter().try_for_each(|slot| print_line(&slot.subject));
     }
@@ -47,7 +47,7 @@ async fn watch(
     client: &Client,
     path: &str,
     activity: &str,
-    mut waiting: Vec<Protection>,
+    mut waiting: Vec<BackupStatus>,
     quiet: bool,
 ) -> Result<Vec<(String, EndedActivity)>, Error> {
     let mut ended = Vec::new();

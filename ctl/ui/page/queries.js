@@ -1,7 +1,7 @@
 // The requests that several screens share, each with the rule for when it is repeated.
 
 /** @import {Resource} from './resource.js' */
-/** @import {Protection, RouteList} from './types.js' */
+/** @import {BackupStatus, RouteList} from './types.js' */
 /** @import {Explanation, Network, SecretOrConfig, Service, Survival, Task} from './types.js' */
 
 import { load } from './resource.js';
@@ -57,7 +57,7 @@ export function lastEvent(type) {
   return store.events.findLast((event) => event.type === type)?.sequence;
 }
 
-/** @returns {Resource<Protection[]>} */
-export function protections() {
+/** @returns {Resource<BackupStatus[]>} */
+export function backupStatuses() {
   return load('/protection', { revision: lastEvent('volume'), every: 10_000, rest: 1000 });
 }

@@ -268,7 +268,7 @@
  * @typedef {{Subject: string, Service: string, Node: string, Backup: RecoveryPoint | null,
  *   StandbyNode: string, Standby: RecoveryPoint | null, Problems: string[], DataMissing?: boolean,
  *   Repository: string, Running: Record<string, {Status: string}>,
- *   Last: {verify?: {Time: string, Failed: boolean}}}} Protection
+ *   Last: {verify?: {Time: string, Failed: boolean}}}} BackupStatus
  * @typedef {{Time: string, AgeSeconds: number, Contents: string[]}} RecoveryPoint
  */
 

@@ -153,7 +153,7 @@ pub(crate) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Fail
     }
 }
 
-pub(crate) async fn protection(State(app): State<Arc<App>>) -> Result<Response, Failure> {
+pub(crate) async fn backup_statuses(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     match app.client.get("/shoal/protection", "read the state of backups").bytes().await.map_err(Error::or_unsupported)
     {
         Err(Error::Unsupported { .. }) => Ok(json("[]".into())),

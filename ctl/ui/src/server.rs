@@ -63,7 +63,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/api/configs", get(api::configs))
         .route("/api/cluster-volumes", get(api::cluster_volumes))
         .route("/api/routes", get(api::routes))
-        .route("/api/protection", get(api::protection))
+        .route("/api/protection", get(api::backup_statuses))
         .route("/api/volumes", get(api::volumes))
         .route("/api/stats", get(api::stats))
         .route("/api/survive", get(api::survive))

@@ -1,6 +1,6 @@
 //! Backups, standby copies, restores and failovers: the leader's decisions. docs/internals/backups.md has the protocol.
 //!
-//! Each slot has one [`Protection`](shoal_proto::model::Protection) record, which lists the jobs of the nodes. A result
+//! Each slot has one [`BackupRecord`](shoal_proto::model::BackupRecord) record, which lists the jobs of the nodes. A result
 //! counts only while its job is listed, so removing a job fences it. A record and the volume records and tasks that
 //! change with it are written in one log entry.
 

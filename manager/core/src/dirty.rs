@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use shoal_proto::model::{Node, NodeId, Protection, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
+use shoal_proto::model::{BackupRecord, Node, NodeId, Service, ServiceId, Task, TaskState, VolumeId, VolumeRecord};
 
 use crate::limits::SWEEP_WORK;
 use crate::predicates::exited_on_its_own;
@@ -113,8 +113,8 @@ impl Dirty {
                     self.services.extend(tables.services().filter(|service| service.is_held).map(|service| service.id));
                 }
             }
-            Change::Protection(object) => {
-                let placement = |it: &Option<Arc<Protection>>| {
+            Change::BackupRecord(object) => {
+                let placement = |it: &Option<Arc<BackupRecord>>| {
                     it.as_ref()
                         .map(|it| (it.home, it.lost_at, it.standby.is_some(), it.switch.as_ref().map(|it| it.stage)))
                 };

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    NetworkId, Node, NodeId, NodeState, Protection, ROUTE, Revision, RouteSpec, SecretOrConfigId, Service, ServiceId,
+    BackupRecord, NetworkId, Node, NodeId, NodeState, ROUTE, Revision, RouteSpec, SecretOrConfigId, Service, ServiceId,
     Task, TaskId, Timestamp, Volume, VolumeRecord,
 };
 
@@ -198,7 +198,7 @@ impl Dispatcher {
             | Change::User(_)
             | Change::StackPolicy(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
-            Change::Protection(object) => self.on_protection_change(object, tables),
+            Change::BackupRecord(object) => self.on_backup_record_change(object, tables),
             Change::Move(object) => {
                 for node in object.id(|it| [it.source, it.target]).into_iter().flatten() {
                     self.mark_stale(node, |stale| stale.moves = true);
@@ -215,7 +215,7 @@ impl Dispatcher {
         None
     }
 
-    fn on_protection_change(&mut self, object: &Difference<Protection>, tables: &Tables) {
+    fn on_backup_record_change(&mut self, object: &Difference<BackupRecord>, tables: &Tables) {
         let versions = || object.before.iter().chain(&object.after);
         let mut with_stale_tasks = BTreeSet::new();
         for job in versions().flat_map(|object| &object.jobs) {

@@ -119,7 +119,7 @@ impl Distribution {
                 let has_requests = |node: &NodeId| self.nodes.get(node).is_some_and(|node| !node.requests.is_empty());
                 self.stale_tasks.extend(nodes.filter(has_requests));
             }
-            Change::Protection(record) => {
+            Change::BackupRecord(record) => {
                 let Some(name) = record.id(|record| record.service.clone()) else { return };
                 for service in
                     members(pending, &name).iter().chain([&name]).filter_map(|name| pending.service_named(name))

@@ -6,8 +6,8 @@ pub(crate) mod tasks;
 use std::fmt;
 
 use shoal_proto::model::{
-    AttachmentAllocation, AttachmentId, Cidr, CronState, Endpoint, FloatingAddress, FloatingAddressId, Home, HomeId,
-    Move, MoveId, NetworkAttachment, NodeId, NodeState, ProblemId, ProblemRecord, Protection, ProtectionId,
+    AttachmentAllocation, AttachmentId, BackupRecord, BackupRecordId, Cidr, CronState, Endpoint, FloatingAddress,
+    FloatingAddressId, Home, HomeId, Move, MoveId, NetworkAttachment, NodeId, NodeState, ProblemId, ProblemRecord,
     Publication, ReleaseFailure, RevisionId, Service, ServiceId, TaskId, TaskReason, TaskState, Timestamp,
     UpdateStatus, Version, VolumeId, VolumeRecord, VolumeRecordId,
 };
@@ -183,9 +183,9 @@ pub enum Step {
         failure: Box<ReleaseFailure>,
     },
     /// Creates or replaces the record of a slot's backups and standby copy.
-    SetProtection(Box<Protection>),
-    DeleteProtection {
-        id: ProtectionId,
+    SetBackupRecord(Box<BackupRecord>),
+    DeleteBackupRecord {
+        id: BackupRecordId,
     },
     /// Creates or replaces the record of a problem or an event.
     SetProblemRecord(Box<ProblemRecord>),
@@ -315,8 +315,8 @@ impl fmt::Display for Step {
             Step::SetService(service) => write!(out, "set service {}", service.id),
             Step::FailRevision { revision, failure } => write!(out, "fail revision {revision}: {}", failure.reason),
             Step::RevertRelease { revision, failure } => write!(out, "revert revision {revision}: {}", failure.reason),
-            Step::SetProtection(record) => write!(out, "set protection of {}", record.subject()),
-            Step::DeleteProtection { id } => write!(out, "delete protection {id}"),
+            Step::SetBackupRecord(record) => write!(out, "set backup record of {}", record.subject()),
+            Step::DeleteBackupRecord { id } => write!(out, "delete backup record {id}"),
             Step::SetProblemRecord(record) => write!(out, "set problem {}", record.problem.key()),
             Step::DeleteProblemRecord { id } => write!(out, "delete problem {id}"),
             Step::SetFloatingAddress(record) => write!(out, "set holder of {} to {}", record.address, record.holder),

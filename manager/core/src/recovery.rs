@@ -129,7 +129,7 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
         // The node may have received volumes since the backup was taken.
         pending_state.put(Node { status, has_recorded_volumes: false, ..node });
     }
-    let has_backups = pending_state.tables().protections().any(|object| object.repository.is_some());
+    let has_backups = pending_state.tables().backup_records().any(|object| object.repository.is_some());
     let has_channels = pending_state.tables().alert_channels().next().is_some();
     crate::alerts::requests::stop_heartbeats(&mut pending_state);
     if (has_backups || has_channels)

@@ -6,6 +6,7 @@
 //! `kinds` lists the kinds of objects, and says how to add one.
 
 mod alerts;
+mod backup_records;
 mod change;
 mod command;
 mod cow_map;
@@ -19,7 +20,6 @@ mod networks;
 mod node_usage;
 mod nodes;
 mod pending_state;
-mod protections;
 pub(crate) mod required;
 mod revisions;
 mod routes;

@@ -6,12 +6,12 @@
 
 pub(crate) mod advice;
 pub(crate) mod anonymous;
+pub(crate) mod backed_up;
 pub(crate) mod changes;
 pub(crate) mod edits;
 pub(crate) mod evidence;
 pub(crate) mod groups;
 pub(crate) mod identity;
-pub(crate) mod protected;
 pub(crate) mod records;
 pub(crate) mod reports;
 pub(crate) mod returning;

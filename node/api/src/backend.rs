@@ -6,6 +6,7 @@
 
 mod access;
 mod alerts;
+mod backups;
 mod build;
 mod buildkit;
 mod files;
@@ -15,7 +16,6 @@ mod lifecycle;
 mod moves;
 mod plugins;
 mod process;
-mod protection;
 mod query;
 mod releases;
 mod remote;
@@ -43,6 +43,7 @@ use crate::types::{
 };
 pub use access::*;
 pub use alerts::*;
+pub use backups::*;
 pub use build::*;
 pub use buildkit::*;
 pub use files::*;
@@ -52,7 +53,6 @@ pub use lifecycle::*;
 pub use moves::*;
 pub use plugins::*;
 pub use process::*;
-pub use protection::*;
 pub use query::*;
 pub use releases::*;
 pub use remote::*;
@@ -76,7 +76,7 @@ pub struct Backend {
     pub moves: Arc<dyn MoveBackend>,
     pub networks: Arc<dyn NetworkBackend>,
     pub plugins: Arc<dyn PluginBackend>,
-    pub protection: Arc<dyn ProtectionBackend>,
+    pub backups: Arc<dyn BackupBackend>,
     pub releases: Arc<dyn ReleaseBackend>,
     pub remote: Arc<dyn RemoteBackend>,
     pub secrets: Arc<dyn SecretBackend>,

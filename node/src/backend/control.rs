@@ -7,12 +7,11 @@ use shoal_api::types::ErrorResponse;
 use shoal_api::{ApiError, Caller, CallerKind, ErrorKind};
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
-    Actor, ActorKind, AlertChannel, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest, CsiVolume,
-    ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView, Network,
-    NetworkId, NodeView, ProblemView, ProtectionView, RevisionView, SecretOrConfig, SecretOrConfigId,
-    SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task, TaskEndpoint,
-    TaskExplanation, TaskFilter, Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec,
-    WhatIf,
+    Actor, ActorKind, AlertChannel, BackupView, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest,
+    CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView,
+    Network, NetworkId, NodeView, ProblemView, RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
+    ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter,
+    Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
 };
 use shoal_syntax::access::Right;
 
@@ -253,8 +252,8 @@ impl ControlClient {
         call!(self, request, ControlReply::VolumeForgotten { notes } => notes)
     }
 
-    pub(super) async fn protections(&self, request: ControlRequest) -> Result<Vec<ProtectionView>, ApiError> {
-        call!(self, request, ControlReply::Protections(views) => views)
+    pub(super) async fn backup_records(&self, request: ControlRequest) -> Result<Vec<BackupView>, ApiError> {
+        call!(self, request, ControlReply::BackupRecords(views) => views)
     }
 
     /// Only the leader has to support this request, so the caller checks the version.

@@ -172,7 +172,7 @@ impl SwarmUsageBackend for SwarmUsage {
         }
         // A standby copy becomes a volume if the home has lost the data, so it must be retired first.
         let tables = control.tables().await?;
-        let copies = tables.protections().filter_map(|record| record.standby.as_ref());
+        let copies = tables.backup_records().filter_map(|record| record.standby.as_ref());
         if copies.flat_map(|standby| &standby.point.trees).any(|tree| tree.name() == name) {
             return Err(ApiError::conflict(format!("volume {name} still has a standby copy: try again later")));
         }

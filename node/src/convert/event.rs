@@ -9,7 +9,7 @@ use std::sync::Arc;
 use shoal_api::types::{EventActor, EventMessage, StringMap};
 use shoal_manager::{Change, ChangeSet, Difference, MemberStatus};
 use shoal_proto::model::{
-    Activity, Labels, Meta, Network, Node, Protection, SecretOrConfig, Service, Task, TaskState, Timestamp,
+    Activity, BackupRecord, Labels, Meta, Network, Node, SecretOrConfig, Service, Task, TaskState, Timestamp,
     UpdateState, Volume, VolumeRecord,
 };
 
@@ -57,7 +57,7 @@ pub fn swarm_events(set: &ChangeSet, now: Timestamp) -> Vec<EventMessage> {
         | Change::FloatingAddress(_)
         | Change::User(_)
         | Change::StackPolicy(_) => None,
-        Change::Protection(difference) => unprotected_event(difference, now).or_else(|| protection_event(difference)),
+        Change::BackupRecord(difference) => backups_ended_event(difference, now).or_else(|| backup_event(difference)),
         Change::VolumeRecord(difference) => left_behind_event(difference, now),
         Change::Cluster(_) | Change::Move(_) => None,
     };
@@ -151,7 +151,7 @@ fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> Even
 }
 
 /// Returns an event if a slot no longer has backups, or any copy. An automatic rollback has no client to warn.
-fn unprotected_event(difference: &Difference<Protection>, now: Timestamp) -> Option<EventMessage> {
+fn backups_ended_event(difference: &Difference<BackupRecord>, now: Timestamp) -> Option<EventMessage> {
     let before = difference.before.as_ref()?;
     let text = match &difference.after {
         None => "it no longer has backups or a standby copy",
@@ -166,7 +166,7 @@ fn unprotected_event(difference: &Difference<Protection>, now: Timestamp) -> Opt
 }
 
 /// Returns an event if a failover, a restore or a backup has ended.
-fn protection_event(difference: &Difference<Protection>) -> Option<EventMessage> {
+fn backup_event(difference: &Difference<BackupRecord>) -> Option<EventMessage> {
     let (before, after) = difference.before.as_ref().zip(difference.after.as_ref())?;
     let (activity, outcome) = after.outcomes.iter().rfind(|(activity, outcome)| {
         matches!(activity, Activity::Backup | Activity::Restore | Activity::Failover)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use shoal_api::types::{DoctorCheck, Filters, Node, NodeState, NodeStatus, Protection};
-use shoal_api::{ProtectionBackend, RouteBackend, SwarmBackend, UserBackend};
+use shoal_api::types::{BackupStatus, DoctorCheck, Filters, Node, NodeState, NodeStatus};
+use shoal_api::{BackupBackend, RouteBackend, SwarmBackend, UserBackend};
 use tokio::net::TcpStream;
 
 use super::{FREE_SPACE, error, ok, warning};
@@ -16,7 +16,7 @@ use crate::swarm::{Membership, SwarmHandle};
 pub(crate) struct SwarmDoctor {
     pub(crate) swarm: SwarmHandle,
     pub(crate) nodes: Arc<dyn SwarmBackend>,
-    pub(crate) protection: Arc<dyn ProtectionBackend>,
+    pub(crate) backups: Arc<dyn BackupBackend>,
     pub(crate) routes: Arc<dyn RouteBackend>,
     pub(crate) users: Arc<dyn UserBackend>,
 }
@@ -37,7 +37,7 @@ impl SwarmDoctor {
         if view.manager.is_some() {
             match self.nodes.list_nodes(Filters::default()).await {
                 Ok(nodes) => {
-                    let slots = self.protection.protections(None).await.unwrap_or_default();
+                    let slots = self.backups.backup_statuses(None).await.unwrap_or_default();
                     let problems: Vec<DoctorCheck> =
                         nodes.iter().flat_map(|node| node_problems(node, &slots)).collect();
                     if problems.is_empty() {
@@ -97,7 +97,7 @@ async fn manager(address: &str) -> DoctorCheck {
     }
 }
 
-fn node_problems(node: &Node, slots: &[Protection]) -> Vec<DoctorCheck> {
+fn node_problems(node: &Node, slots: &[BackupStatus]) -> Vec<DoctorCheck> {
     let hostname = &node.description.hostname;
     let name = format!("node {hostname}");
     if node.status.state != NodeState::Ready {
@@ -119,7 +119,7 @@ fn node_problems(node: &Node, slots: &[Protection]) -> Vec<DoctorCheck> {
 }
 
 /// Names the commands that bring back a node's data from its copies, as the start of a sentence. Empty without copies.
-fn recovery(hostname: &str, slots: &[Protection]) -> String {
+fn recovery(hostname: &str, slots: &[BackupStatus]) -> String {
     let mut commands = Vec::new();
     for slot in slots.iter().filter(|slot| slot.node == hostname && !slot.service.is_empty()) {
         let subject = &slot.subject;
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn the_copies_of_a_lost_nodes_data_are_named_before_its_removal() {
-        let slots: Vec<Protection> = from_value(json!([
+        let slots: Vec<BackupStatus> = from_value(json!([
             { "Subject": "db.1", "Service": "db", "Node": "a", "Standby": {}, "StandbyNode": "b", "Backup": {} },
             { "Subject": "files.1", "Service": "files", "Node": "a", "Backup": {} },
             { "Subject": "new.1", "Service": "new", "Node": "a" },

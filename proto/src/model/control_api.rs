@@ -9,13 +9,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessRequest, AlertChannel, AlertRequest, Availability, Certificate, CertificateId, Cluster, ClusterSpec,
-    CronStatus, CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostPause, HostVerification, MoveRequest,
-    MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff, ProblemView, ProtectionRequest,
-    ProtectionView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId,
-    SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival,
-    Task, TaskEndpoint, TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId, VolumeOperation,
-    VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
+    AccessRequest, AlertChannel, AlertRequest, Availability, BackupAction, BackupView, Certificate, CertificateId,
+    Cluster, ClusterSpec, CronStatus, CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostPause,
+    HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff,
+    ProblemView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
+    SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival, Task, TaskEndpoint,
+    TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView,
+    VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -150,10 +150,12 @@ pub enum ControlRequest {
     /// Starts the task of a one-off job. Reply: `Done`.
     StartTask { reference: Reference },
     /// Selects a service or `SERVICE.SLOT`, or everything if `reference` is `None`. An empty reference means the swarm's
-    /// own state. Reply: `Protections`.
-    ListProtections { reference: Option<Reference> },
-    /// Reply: `Protections`, with the slots that are affected.
-    Protect { reference: Reference, request: ProtectionRequest },
+    /// own state. Reply: `BackupRecords`.
+    #[serde(rename = "ListProtections")]
+    ListBackupRecords { reference: Option<Reference> },
+    /// Reply: `BackupRecords`, with the slots that are affected.
+    #[serde(rename = "Protect")]
+    RequestBackupAction { reference: Reference, request: BackupAction },
     /// Reply: `Done`.
     Access { request: Box<AccessRequest> },
     /// Promotes the canary, unless the spec has changed since `version`. Reply: `Done`.
@@ -252,7 +254,8 @@ pub enum ControlReply {
     #[serde(rename = "VolumeOrders")]
     VolumeOperations(Vec<(CsiVolume, VolumeOperation)>),
     Moves(Vec<MoveView>),
-    Protections(Vec<ProtectionView>),
+    #[serde(rename = "Protections")]
+    BackupRecords(Vec<BackupView>),
     Revisions(Vec<RevisionView>),
     Move(Box<MoveView>),
     /// Sorted by volume, node and user.

@@ -166,7 +166,7 @@ identifiers! {
     /// Identifies the record of a floating address. Its bits are those of the address.
     FloatingAddressId,
     /// Identifies the record of a slot's backups and standby copy.
-    ProtectionId,
+    BackupRecordId,
     /// Identifies a data job, or a copy that data jobs create. Never reused.
     DataJobId,
     /// Identifies a user. Certificates name it, so a new user with the same name does not revive them.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlReply, ControlRequest, FAILOVER_AFTER, HOME_PATHS_ON, HOME_PREFER, MountKind, Move, MovePhase,
-    MoveRequest, NAMESPACES, ProtectionRequest, ReleaseTarget, ServiceMode, ServiceSpec, StackSpecs,
+    BackupAction, ControlError, ControlReply, ControlRequest, FAILOVER_AFTER, HOME_PATHS_ON, HOME_PREFER, MountKind,
+    Move, MovePhase, MoveRequest, NAMESPACES, ReleaseTarget, ServiceMode, ServiceSpec, StackSpecs,
 };
 
+use super::backups::{FAULTS, assert_has, seconds};
 use super::project::{Project, data, labelled, member, specs};
-use super::protection::{FAULTS, assert_has, seconds};
 use super::swarm::{Fault, HOSTS, drain_with_volumes};
 use crate::network::HostId;
 use crate::rng::SimRng;
@@ -89,7 +89,7 @@ pub(super) fn move_or_fail_over(it: &mut Project, host: HostId, rng: &mut SimRng
         0 => ControlRequest::CancelMove { reference, force: false },
         1 => drain_with_volumes(host),
         2..=4 => move_request(&reference, HostId(rng.index(HOSTS))),
-        _ => ControlRequest::Protect { reference, request: ProtectionRequest::Failover { is_forced: false } },
+        _ => ControlRequest::RequestBackupAction { reference, request: BackupAction::Failover { is_forced: false } },
     };
     format!("{request:?}: {:?}", it.swarm.request(request.clone()).err())
 }

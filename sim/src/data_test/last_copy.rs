@@ -4,11 +4,11 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, Availability, ControlReply, ControlRequest, ProtectionRequest, Rollback, ServiceMode, ServiceSpec,
+    Activity, Availability, BackupAction, ControlReply, ControlRequest, Rollback, ServiceMode, ServiceSpec,
     WAIT_FOR_VOLUMES,
 };
 
-use super::protection::{
+use super::backups::{
     BACKUPS, FAULTS, FORCED, MANUAL, RESTORE, assert_has, labelled, perform, record, request, seconds, settle,
     standbys, start,
 };
@@ -50,7 +50,7 @@ fn a_task_and_its_copies_wait_for_a_disk_that_is_not_mounted() {
         let order = ["mount its disk", "shoal service failover", "shoal backup restore", "shoal volume forget"];
         assert!(order.map(|remedy| advice.find(remedy).unwrap()).is_sorted(), "{advice}");
         assert_has(&swarm.request(swarm.move_request(home, standby)).unwrap_err().message, "mount its disk");
-        assert_has(&perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup), "missing or was replaced");
+        assert_has(&perform(&mut swarm, BackupAction::Backup, Activity::Backup), "missing or was replaced");
         swarm.mount_again();
         settle(&mut swarm);
         check_backups(&swarm, identity);
@@ -188,7 +188,7 @@ fn a_failover_names_the_own_volume_of_a_second_writer() {
 fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
     let mut swarm = start(10, labelled(&[BACKUPS, &[("shoal.backup.verify-schedule", "* * * * *")]].concat()), "");
     assert_has(&swarm.explain(), "no backup is scheduled");
-    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     let verified_at = |swarm: &Swarm| record(swarm).unwrap().outcomes.get(&Activity::Verify).map(|it| it.at);
     swarm.run_while("it is verified", |swarm| verified_at(swarm).is_none());
     let first = verified_at(&swarm);

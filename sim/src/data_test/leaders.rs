@@ -6,7 +6,7 @@ use shoal_manager_core::Input;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlErrorKind, ControlRequest, NodeSpec, Role};
 
-use super::protection::{assert_has, seconds};
+use super::backups::{assert_has, seconds};
 use super::swarm::{Fault, HOSTS, MANAGERS, Swarm, service};
 use crate::network::{Cut, HostId, HostSet};
 

@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{AT_MOST_ONE, LEASE_EXPIRY, NodeState};
 
-use super::protection::{labelled, seconds};
+use super::backups::{labelled, seconds};
 use super::swarm::{Fault, MANAGERS, Swarm};
 use crate::network::{HostId, LinkConditions};
 

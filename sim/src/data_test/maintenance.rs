@@ -8,7 +8,7 @@ use shoal_proto::model::{
 };
 use shoal_worker_core::Input;
 
-use super::protection::{AUTOMATIC, labelled, record, seconds, start};
+use super::backups::{AUTOMATIC, labelled, record, seconds, start};
 use super::swarm::{HOSTS, MANAGERS, Swarm, seeds, service, waiting};
 use crate::network::HostId;
 

@@ -354,7 +354,7 @@ impl Swarm {
 
     /// Like [`Self::unmount`], but only the standby copy is left of the data.
     pub(super) fn destroy(&mut self, host: HostId, is_replaced: bool) {
-        let copy = self.tables().unwrap().protection_of("db", 1).unwrap().standby.as_ref().unwrap().copy.id;
+        let copy = self.tables().unwrap().backup_record_of("db", 1).unwrap().standby.as_ref().unwrap().copy.id;
         let staged = self.world.hosts.iter().find_map(|host| host.kernel.data.staged.get(&copy)).unwrap();
         self.survivors.insert((1, "data".to_owned()), staged["data"].get(&1).copied().unwrap_or_default());
         self.unmount(host, is_replaced);
@@ -377,7 +377,7 @@ impl Swarm {
     }
 
     fn note_reported_losses(&mut self) {
-        for object in self.tables().into_iter().flat_map(Tables::protections).cloned().collect::<Vec<_>>() {
+        for object in self.tables().into_iter().flat_map(Tables::backup_records).cloned().collect::<Vec<_>>() {
             let Some(switch) =
                 object.switch.as_ref().filter(|it| it.stage == SwitchStage::Committed && !it.is_lossless)
             else {
@@ -528,7 +528,7 @@ impl Swarm {
                 "{}: timed out until {what}: {:?} {:?}",
                 self.case,
                 self.newest_move(),
-                self.tables().and_then(|it| it.protections().next())
+                self.tables().and_then(|it| it.backup_records().next())
             );
             self.step();
         }

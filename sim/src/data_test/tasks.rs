@@ -6,7 +6,7 @@ use shoal_proto::model::{
     Availability, ControlRequest, HealthCheck, Rollback, ServiceMode, ServiceSpec, Task, TaskState, UpdateState,
 };
 
-use super::protection::seconds;
+use super::backups::seconds;
 use super::releases::port;
 use super::swarm::{Fault, MANAGERS, Swarm, service};
 use crate::network::HostId;

@@ -55,7 +55,7 @@ fn on_file_system(kind: &str) -> Results {
     let with = rates.iter().sum::<f64>() / rates.len() as f64;
     let freeze = freezes.iter().sum::<f64>() / freezes.len() as f64;
     set_interval("1h");
-    manager.wait_protection(SLOT, |slot| slot["Running"]["standby"].is_null());
+    manager.wait_backup_status(SLOT, |slot| slot["Running"]["standby"].is_null());
     let without = f64::midpoint(before, throughput(&database, 60));
     let mut results = vec![
         (row(format!("{kind}: stop, rsync and start"), "s", "-"), copy),
@@ -78,7 +78,7 @@ fn on_file_system(kind: &str) -> Results {
 }
 
 fn last_freeze(manager: &Host) -> f64 {
-    let last = &manager.wait_protection(SLOT, |_| true)["Last"]["standby"];
+    let last = &manager.wait_backup_status(SLOT, |_| true)["Last"]["standby"];
     assert_eq!(last["Failed"], false, "{last}");
     last["FrozenSeconds"].as_f64().expect("the freeze is a number")
 }

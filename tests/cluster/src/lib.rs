@@ -8,6 +8,7 @@
 #![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
 mod api;
+mod backups;
 mod cleanup;
 pub mod clients;
 pub mod follow;
@@ -15,7 +16,6 @@ pub mod host;
 pub mod lan;
 pub mod packets;
 pub mod postgres;
-mod protection;
 pub mod registry;
 pub mod run;
 pub mod storage;

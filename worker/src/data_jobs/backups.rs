@@ -8,7 +8,7 @@ use std::io::{Seek, Write};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
-use shoal_proto::model::{DataJobId, DataJobSuccess, Protection, Repository, Timestamp, Tree};
+use shoal_proto::model::{BackupRecord, DataJobId, DataJobSuccess, Repository, Timestamp, Tree};
 use shoal_transfer::{Receiver, Replica, Sink, Size, Snapshotter, check_space, measure};
 use time::OffsetDateTime;
 use tokio::process::Command;
@@ -86,7 +86,7 @@ pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> R
     let backup = Backup { job, earlier: open(job, &restic)?, restic, may_begin_series, is_scheduled };
     // This removes only the locks of processes that have died.
     job.wait(backup.restic.query(&["unlock"]))??;
-    if job.assignment.subject == Protection::SWARM {
+    if job.assignment.subject == BackupRecord::SWARM {
         backup.of_swarm()
     } else {
         job.with_workspace("backup", |workspace| backup.of_slot(workspace))

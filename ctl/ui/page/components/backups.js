@@ -1,7 +1,7 @@
 // Shows the backups and standby copies of slots, as `shoal backup status` does.
 
 /** @import {Child} from '../dom.js' */
-/** @import {Protection, RecoveryPoint} from '../types.js' */
+/** @import {BackupStatus, RecoveryPoint} from '../types.js' */
 
 import { h } from '../dom.js';
 import { duration, sentence, timestamp } from '../format.js';
@@ -9,7 +9,7 @@ import { url } from '../router.js';
 import { card, none, relativeTime, statusText } from './elements.js';
 import { pagedTable } from './table.js';
 
-/** @type {import('./table.js').Column<Protection>[]} */
+/** @type {import('./table.js').Column<BackupStatus>[]} */
 const COLUMNS = [
   { title: 'Data of', cell: subject },
   { title: 'Last backup', cell: (slot) => (slot.Repository || slot.Backup ? age(slot.Backup) : none()) },
@@ -20,7 +20,7 @@ const COLUMNS = [
 ];
 
 /**
- * @param {Protection[]} slots
+ * @param {BackupStatus[]} slots
  * @returns {Child}
  */
 export function backupsCard(slots) {
@@ -31,7 +31,7 @@ export function backupsCard(slots) {
   );
 }
 
-/** @param {Protection} slot */
+/** @param {BackupStatus} slot */
 function subject({ Subject, Service }) {
   return h('strong', {}, Service ? h('a', { href: url('services', Service) }, Subject) : 'The swarm');
 }
@@ -47,7 +47,7 @@ function age(point) {
 }
 
 /**
- * @param {Protection} slot
+ * @param {BackupStatus} slot
  * @returns {Child}
  */
 function verification({ Repository, Last: { verify } }) {
@@ -57,7 +57,7 @@ function verification({ Repository, Last: { verify } }) {
 }
 
 /**
- * @param {Protection} slot
+ * @param {BackupStatus} slot
  * @returns {Child}
  */
 function status({ Problems, Running }) {

@@ -19,7 +19,7 @@ import { terminalButton } from '../components/terminal.js';
 import { h } from '../dom.js';
 import { bytes, count, number, sentence } from '../format.js';
 import { historyOf, problemsOf } from '../problems.js';
-import { explanation, protections, taskHistory } from '../queries.js';
+import { explanation, backupStatuses, taskHistory } from '../queries.js';
 import { load } from '../resource.js';
 import { hasRole, mayAct } from '../rights.js';
 import { url } from '../router.js';
@@ -83,7 +83,7 @@ function overviewTab(service) {
     canaryCard(service) || rollout(service),
     autoscaling(service),
     schedule(service),
-    backupsCard((protections().data ?? []).filter((slot) => slot.Service === service.name)),
+    backupsCard((backupStatuses().data ?? []).filter((slot) => slot.Service === service.name)),
     failure(error),
     tasks(service),
     historySection('service', service.id, (all) => historyOf(service, all)),

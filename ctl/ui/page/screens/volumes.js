@@ -11,7 +11,7 @@ import { empty, failure, whenLoaded } from '../components/states.js';
 import { pagedTable } from '../components/table.js';
 import { h } from '../dom.js';
 import { compareText, count, matches, shortName } from '../format.js';
-import { lastEvent, protections } from '../queries.js';
+import { lastEvent, backupStatuses } from '../queries.js';
 import { load } from '../resource.js';
 import { parameter, url } from '../router.js';
 import { allServices } from '../store.js';
@@ -32,8 +32,8 @@ export function volumesScreen() {
         'Volumes on nodes',
         whenLoaded(local, (response) => nodeVolumes(response.Nodes ?? [])),
       ),
-      failure(protections().error),
-      backupsCard((protections().data ?? []).filter((slot) => matches(parameter('q'), [slot.Subject]))),
+      failure(backupStatuses().error),
+      backupsCard((backupStatuses().data ?? []).filter((slot) => matches(parameter('q'), [slot.Subject]))),
     ],
   };
 }

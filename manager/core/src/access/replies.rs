@@ -80,7 +80,7 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         ControlReply::Moves(views) => views.retain(|view| {
             view.object.subject.slot().and_then(|(id, _)| tables.service(id)).is_some_and(|it| sees(&it.spec.labels))
         }),
-        ControlReply::Protections(views) => views.retain(|view| sees_named(&view.object.service)),
+        ControlReply::BackupRecords(views) => views.retain(|view| sees_named(&view.object.service)),
         ControlReply::Alerts { channels, silences } => {
             channels.clear();
             silences.retain(|it| rights.has(Right::View, (!it.scope.stack.is_empty()).then_some(&it.scope.stack)));

@@ -3,9 +3,9 @@
 use std::sync::LazyLock;
 
 use shoal_proto::model::{
-    AccessRequest, Actor, ActorKind, AlertRequest, CONFINED, Confinement, ControlError, ControlErrorKind,
-    ControlRequest, Labels, MoveRequest, ONE_OFF_OF, ProtectionRequest, Release, ReleaseTarget, Rollback, STACK_LABEL,
-    Service, ServiceSpec, StackSpecs, Task, WhatIf,
+    AccessRequest, Actor, ActorKind, AlertRequest, BackupAction, CONFINED, Confinement, ControlError, ControlErrorKind,
+    ControlRequest, Labels, MoveRequest, ONE_OFF_OF, Release, ReleaseTarget, Rollback, STACK_LABEL, Service,
+    ServiceSpec, StackSpecs, Task, WhatIf,
 };
 use shoal_syntax::access::{DENIED, Right, Rights, UserRole, WHOLE_SWARM};
 
@@ -112,7 +112,7 @@ impl Check<'_> {
             | Request::ListProblems { .. }
             | Request::ListAlerts
             | Request::GetFloating
-            | Request::ListProtections { reference: None } => {
+            | Request::ListBackupRecords { reference: None } => {
                 self.unless(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
             }
             Request::UpdateCluster { .. }
@@ -196,19 +196,19 @@ impl Check<'_> {
             }
             Request::GetMove { reference } => self.data(Right::View, self.moved(reference)?),
             Request::CancelMove { reference, force: _ } => self.data(Right::Deploy, self.moved(reference)?),
-            Request::ListProtections { reference: Some(reference) } => {
-                self.data(Right::View, self.protected(reference)?)
+            Request::ListBackupRecords { reference: Some(reference) } => {
+                self.data(Right::View, self.backed_up_service(reference)?)
             }
-            Request::Protect { reference, request } => {
+            Request::RequestBackupAction { reference, request } => {
                 let right = match request {
-                    ProtectionRequest::Verify => Right::Operate,
+                    BackupAction::Verify => Right::Operate,
                     // New backups displace old ones.
-                    ProtectionRequest::Backup
-                    | ProtectionRequest::Restore { .. }
-                    | ProtectionRequest::Failover { .. }
-                    | ProtectionRequest::Cancel => Right::Deploy,
+                    BackupAction::Backup
+                    | BackupAction::Restore { .. }
+                    | BackupAction::Failover { .. }
+                    | BackupAction::Cancel => Right::Deploy,
                 };
-                self.data(right, self.protected(reference)?)
+                self.data(right, self.backed_up_service(reference)?)
             }
             Request::Access { request } => self.access(request),
             Request::Alert { request } => self.alert(request),
@@ -398,7 +398,7 @@ impl Check<'_> {
         Ok(slot.and_then(|(service, _)| self.tables.service(service)).map(AsRef::as_ref))
     }
 
-    fn protected(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
+    fn backed_up_service(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
         if reference.is_empty() { Ok(None) } else { Ok(Some(find_service(self.tables, split_slot(reference).0)?)) }
     }
 

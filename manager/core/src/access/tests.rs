@@ -166,9 +166,9 @@ impl Swarm {
         let reference = || "shop_web".to_owned();
         accepted.extend(both(
             self,
-            ControlRequest::Protect {
+            ControlRequest::RequestBackupAction {
                 reference: reference(),
-                request: ProtectionRequest::Restore { at: None, node: None },
+                request: BackupAction::Restore { at: None, node: None },
             },
         ));
         accepted.extend(both(
@@ -527,12 +527,15 @@ fn a_task_of_an_earlier_spec_keeps_its_data_from_a_deployer_until_it_ends() {
     swarm.apply(swarm.update(web(|it| label(&mut it.labels, "shoal.confined=true")), Rollback::No)).unwrap();
     let reference = || "shop_web".to_owned();
     let requests = [
-        ControlRequest::Protect { reference: reference(), request: ProtectionRequest::Backup },
-        ControlRequest::Protect {
+        ControlRequest::RequestBackupAction { reference: reference(), request: BackupAction::Backup },
+        ControlRequest::RequestBackupAction {
             reference: reference(),
-            request: ProtectionRequest::Restore { at: None, node: None },
+            request: BackupAction::Restore { at: None, node: None },
         },
-        ControlRequest::Protect { reference: reference(), request: ProtectionRequest::Failover { is_forced: true } },
+        ControlRequest::RequestBackupAction {
+            reference: reference(),
+            request: BackupAction::Failover { is_forced: true },
+        },
         ControlRequest::CreateMove { subject: MoveRequest::Task { reference: reference() }, target: String::new() },
     ];
     let accepted = |swarm: &Swarm| requests.clone().map(|request| swarm.check("deployer", request).is_some());
@@ -639,13 +642,13 @@ fn a_deployer_cannot_move_or_restore_a_group_with_a_service_of_another_stack() {
     swarm.apply(swarm.update(member.clone(), Rollback::No)).unwrap();
     let allowed = |swarm: &Swarm| {
         let reference = || "shop_web".to_owned();
-        let restore = ProtectionRequest::Restore { at: None, node: None };
+        let restore = BackupAction::Restore { at: None, node: None };
         let requests = [
             ControlRequest::CreateMove {
                 subject: MoveRequest::Task { reference: reference() },
                 target: "h".to_owned(),
             },
-            ControlRequest::Protect { reference: reference(), request: restore },
+            ControlRequest::RequestBackupAction { reference: reference(), request: restore },
         ];
         requests.map(|request| swarm.check("deployer", request).is_some())
     };

@@ -12,14 +12,14 @@ use shoal_syntax::label::{BACKUP_TO, HOME, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDB
 use super::Problems;
 use crate::backups::credentials;
 use crate::labels::backups::{Settings, are_same, bind_source, is_requested};
-use crate::limits::{PROTECTED_SLOTS_MAX, SNAPSHOT_TREES_MAX};
+use crate::limits::{BACKED_UP_SLOTS_MAX, SNAPSHOT_TREES_MAX};
 use crate::names::display_name;
 use crate::predicates::is_live;
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
 
 /// Checks the labels that ask for backups or a standby copy, against the service's spec and the swarm.
-pub(super) fn check_protection(
+pub(super) fn check_backup_labels(
     tables: &Tables,
     existing: Option<&Service>,
     spec: &ServiceSpec,
@@ -43,10 +43,10 @@ pub(super) fn check_protection(
     let ServiceMode::Replicated { replicas } = spec.mode else {
         return problems.add(format!("label {label} applies only to replicated services: remove it"));
     };
-    let other_slots = tables.protections().filter(|record| record.service != spec.name).count() as u64;
+    let other_slots = tables.backup_records().filter(|record| record.service != spec.name).count() as u64;
     let own_slots = if spec.has_home() { 1 } else { replicas };
-    problems.add_if(other_slots.saturating_add(own_slots) > PROTECTED_SLOTS_MAX, || {
-        format!("label {label}: at most {PROTECTED_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
+    problems.add_if(other_slots.saturating_add(own_slots) > BACKED_UP_SLOTS_MAX, || {
+        format!("label {label}: at most {BACKED_UP_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
     });
     check_mounts(spec, &settings, label, problems);
     // Adding this label replaces each task, and the new task could not start on a node that is too old for it.

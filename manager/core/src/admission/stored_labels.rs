@@ -6,7 +6,7 @@ use shoal_proto::model::{Labels, Service, ServiceRoutes, ServiceSpec};
 use shoal_syntax::label::{self, DEVICES, PRIVILEGED, SHM_SIZE};
 
 use super::Problems;
-use super::backups::check_protection;
+use super::backups::check_backup_labels;
 use super::routes::check_routes;
 use super::traffic::check_traffic;
 use crate::labels::backups::Settings;
@@ -37,7 +37,7 @@ pub(super) fn check_later_labels(
 fn all_problems(tables: &Tables, existing: Option<&Service>, spec: &ServiceSpec) -> Vec<String> {
     let mut problems = Problems(own_problems(spec));
     check_routes(tables, existing, spec, &mut problems);
-    check_protection(tables, existing, spec, &mut problems);
+    check_backup_labels(tables, existing, spec, &mut problems);
     problems.0
 }
 

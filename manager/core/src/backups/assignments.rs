@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Protection, Repository, SnapshotOptions,
+    BackupRecord, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, NodeId, Repository, SnapshotOptions,
     Tree,
 };
 use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
@@ -13,8 +13,8 @@ use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
 use super::credentials;
 use super::slot::users_of;
 use crate::store::Tables;
+use crate::volumes::backed_up::BackedUpSlot;
 use crate::volumes::identity::required_identity;
-use crate::volumes::protected::ProtectedSlot;
 
 /// Returns the issued jobs in which a node takes part, as performer or as receiver.
 pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
@@ -22,8 +22,8 @@ pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Ar
     issued.map(|(record, job)| (job.id, Arc::new(assignment(tables, record, job)))).collect()
 }
 
-fn assignment(tables: &Tables, record: &Protection, job: &DataJob) -> DataJobAssignment {
-    let slot = ProtectedSlot::new(tables, record);
+fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobAssignment {
+    let slot = BackedUpSlot::new(tables, record);
     let allowed_tasks = slot.tasks_for_commands(job.node);
     let confinement = slot.confinement();
     let allows_missing = slot.slots.is_group() && matches!(job.work, DataWork::Restore { .. });
@@ -61,7 +61,7 @@ fn assignment(tables: &Tables, record: &Protection, job: &DataJob) -> DataJobAss
 }
 
 /// Returns the data that a job may accept as the continuation of a copy.
-fn expected_identities(tables: &Tables, record: &Protection, job: &DataJob) -> DataIdentities {
+fn expected_identities(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataIdentities {
     let mut expected = DataIdentities::new();
     match job.work {
         DataWork::Sync { .. } | DataWork::Confirm { .. } => {
@@ -99,8 +99,8 @@ fn expected_identities(tables: &Tables, record: &Protection, job: &DataJob) -> D
 ///
 /// # Errors
 /// Returns a message for the user if it has none.
-pub fn repository(tables: &Tables, record: &Protection) -> Result<Repository, String> {
-    let ProtectedSlot { settings, labels, .. } = ProtectedSlot::new(tables, record);
+pub fn repository(tables: &Tables, record: &BackupRecord) -> Result<Repository, String> {
+    let BackedUpSlot { settings, labels, .. } = BackedUpSlot::new(tables, record);
     let backup = settings
         .backup
         .ok_or_else(|| format!("it has no repository: set the labels {BACKUP_TO} and {BACKUP_SECRET}"))?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId, Protection, ProtectionId,
+    Activity, BackupRecord, BackupRecordId, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId,
     ServiceMode, SwitchStage, Timestamp,
 };
 
@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::slot::users_of;
 use super::{schedule, standby, switch};
 use crate::labels::backups::is_requested;
-use crate::limits::{BATCH_WEIGHT, PROTECTION_POLL, STATUS_TEXT_BYTES};
+use crate::limits::{BACKUP_POLL, BATCH_WEIGHT, STATUS_TEXT_BYTES};
 use crate::names::node_name;
 use crate::plan::Step;
 use crate::predicates::is_live;
@@ -22,14 +22,14 @@ use crate::random::Random;
 use crate::reconcile::{execute, execute_all};
 use crate::store::{Change, PendingState, Tables};
 use crate::versions::in_use;
-use crate::volumes::protected::{ProtectedSlot, check_node, has_tree};
+use crate::volumes::backed_up::{BackedUpSlot, check_node, has_tree};
 
 /// The leader's memory about backups and standby copies.
 #[derive(Debug, Default)]
 pub(crate) struct Controller {
     pub(crate) reports: DataJobReports,
     /// The records to examine in the next iteration.
-    due: BTreeSet<ProtectionId>,
+    due: BTreeSet<BackupRecordId>,
     poll_at: Timestamp,
     /// Every slot that needs a record has one.
     is_complete: bool,
@@ -42,7 +42,7 @@ impl Controller {
             Change::Service(update) => update.after.as_ref().map(|service| &service.spec.labels),
             Change::Cluster(update) => update.after.as_ref().map(|cluster| &cluster.spec.labels),
             Change::Task(update) if update.before.is_none() => update.after.as_ref().map(|task| &task.service_labels),
-            Change::Protection(update) => return self.due.extend(update.id(|record| record.id)),
+            Change::BackupRecord(update) => return self.due.extend(update.id(|record| record.id)),
             _ => None,
         };
         // A change of one member may leave the copies of its group to another.
@@ -82,10 +82,10 @@ impl Controller {
             self.poll_at = pending.now();
         }
         if pending.now() >= self.poll_at {
-            self.poll_at = pending.now() + PROTECTION_POLL;
-            self.due.extend(pending.tables().protections().map(|record| record.id));
+            self.poll_at = pending.now() + BACKUP_POLL;
+            self.due.extend(pending.tables().backup_records().map(|record| record.id));
             let jobs: BTreeSet<DataJobId> =
-                pending.tables().protections().flat_map(|record| &record.jobs).map(|job| job.id).collect();
+                pending.tables().backup_records().flat_map(|record| &record.jobs).map(|job| job.id).collect();
             self.reports.retain(|id, _| jobs.contains(id));
         }
         for id in std::mem::take(&mut self.due) {
@@ -105,7 +105,7 @@ impl Controller {
             if matches!(stage, Some(SwitchStage::LastSync | SwitchStage::Stopping)) {
                 self.due.insert(id);
             }
-            let steps = if is_obsolete(&draft) { vec![Step::DeleteProtection { id }] } else { draft.finish() };
+            let steps = if is_obsolete(&draft) { vec![Step::DeleteBackupRecord { id }] } else { draft.finish() };
             execute_all(pending, random, steps);
         }
     }
@@ -131,12 +131,12 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             slots.extend(live.map(|task| (service.spec.name.clone(), task.slot)));
         }
     }
-    slots.retain(|(service, slot)| tables.protection_of(service, *slot).is_none());
+    slots.retain(|(service, slot)| tables.backup_record_of(service, *slot).is_none());
     for (service, slot) in slots {
         if pending.weight() >= BATCH_WEIGHT {
             return false;
         }
-        let record = Protection {
+        let record = BackupRecord {
             id: random.id(),
             meta: Meta { created_at: pending.now(), ..Meta::default() },
             service,
@@ -152,8 +152,8 @@ fn create_records(pending: &mut PendingState, random: &mut Random) -> bool {
             jobs: Vec::new(),
             outcomes: BTreeMap::new(),
         };
-        if ProtectedSlot::new(pending.tables(), &record).is_needed_by_group(&record) != Some(false) {
-            execute(pending, random, Step::SetProtection(Box::new(record)));
+        if BackedUpSlot::new(pending.tables(), &record).is_needed_by_group(&record) != Some(false) {
+            execute(pending, random, Step::SetBackupRecord(Box::new(record)));
         }
     }
     true

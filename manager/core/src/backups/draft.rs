@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, ActivityOutcome, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId, Protection, ProtectionId,
+    Activity, ActivityOutcome, BackupRecord, BackupRecordId, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId,
     RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
 use super::slot::lost_at;
-use crate::limits::PROTECTION_RETRY;
+use crate::limits::DATA_JOB_RETRY;
 use crate::names::truncate_middle;
 use crate::plan::Step;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
-use crate::volumes::protected::{ProtectedSlot, check_node, has_tree};
+use crate::volumes::backed_up::{BackedUpSlot, check_node, has_tree};
 
 /// A copy of one record that the decisions of this module change in turn. Nothing is stored before [`Self::finish`].
 pub(super) struct Draft<'a> {
     pub(super) tables: &'a Tables,
-    pub(super) slot: ProtectedSlot<'a>,
+    pub(super) slot: BackedUpSlot<'a>,
     pub(super) now: Timestamp,
-    pub(super) record: Protection,
+    pub(super) record: BackupRecord,
     /// The changes to tasks and volume records that go with it.
     pub(super) steps: Vec<Step>,
     random: &'a mut Random,
@@ -30,19 +30,19 @@ pub(super) struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// Starts from the stored record, with its home brought up to date. Returns `None` if there is no such record.
-    pub(super) fn new(pending: &'a PendingState, random: &'a mut Random, id: ProtectionId) -> Option<Self> {
+    pub(super) fn new(pending: &'a PendingState, random: &'a mut Random, id: BackupRecordId) -> Option<Self> {
         let tables = pending.tables();
-        Some(Self::of(tables, pending.now(), random, tables.protection(id)?))
+        Some(Self::of(tables, pending.now(), random, tables.backup_record(id)?))
     }
 
     /// Begins the change of another record, which goes into the same log entry.
-    pub(super) fn other(&mut self, record: &Protection) -> Draft<'_> {
+    pub(super) fn other(&mut self, record: &BackupRecord) -> Draft<'_> {
         Draft::of(self.tables, self.now, self.random, record)
     }
 
-    fn of(tables: &'a Tables, now: Timestamp, random: &'a mut Random, record: &Protection) -> Self {
+    fn of(tables: &'a Tables, now: Timestamp, random: &'a mut Random, record: &BackupRecord) -> Self {
         let record = record.clone();
-        let slot = ProtectedSlot::new(tables, &record);
+        let slot = BackedUpSlot::new(tables, &record);
         let home = slot.home(&record);
         let mut draft = Self { tables, slot, now, record, steps: Vec::new(), random };
         if draft.record.home != home {
@@ -54,7 +54,7 @@ impl<'a> Draft<'a> {
 
     /// Returns the steps that store the record and what goes with it. They must be in one log entry.
     pub(super) fn finish(mut self) -> Vec<Step> {
-        self.steps.insert(0, Step::SetProtection(Box::new(self.record)));
+        self.steps.insert(0, Step::SetBackupRecord(Box::new(self.record)));
         self.steps
     }
 
@@ -157,7 +157,7 @@ impl<'a> Draft<'a> {
     /// Returns whether an activity is neither running nor waiting after a failure, for at most `longest`.
     pub(super) fn may_begin(&self, activity: Activity, longest: Duration) -> bool {
         let is_backing_off = self.record.outcomes.get(&activity).is_some_and(|last| {
-            last.failures > 0 && self.now < last.at + longest.min(PROTECTION_RETRY * (1 << (last.failures - 1).min(16)))
+            last.failures > 0 && self.now < last.at + longest.min(DATA_JOB_RETRY * (1 << (last.failures - 1).min(16)))
         });
         self.record.job(activity).is_none() && !is_backing_off
     }

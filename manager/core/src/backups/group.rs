@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Confinement, Mount, MountKind, Protection, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree,
+    BackupRecord, Confinement, Mount, MountKind, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree,
 };
 use shoal_syntax::label::{self, COMPOSE_CONTAINER, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
@@ -11,19 +11,19 @@ use crate::labels::backups::bind_source;
 use crate::limits::GROUP_TREES_MAX;
 use crate::store::mounts::{data_paths, paths_read_at_home};
 use crate::volumes::advice::forget_command;
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, has_path, has_tree, is_up};
 use crate::volumes::groups::Group;
-use crate::volumes::protected::{ProtectedSlot, has_path, has_tree, is_up, protections_of};
 use crate::volumes::records::home_name;
 
-impl<'a> ProtectedSlot<'a> {
+impl<'a> BackedUpSlot<'a> {
     /// Returns the other records of the group. They copy the same data, so only one record switches at a time.
-    pub(super) fn other_records(&self, record: &Protection) -> Vec<&'a Arc<Protection>> {
-        let mut records = protections_of(self.tables, &record.service, record.slot);
+    pub(super) fn other_records(&self, record: &BackupRecord) -> Vec<&'a Arc<BackupRecord>> {
+        let mut records = backup_records_of(self.tables, &record.service, record.slot);
         records.retain(|other| other.id != record.id);
         records
     }
 
-    pub(super) fn check_no_other_switch(&self, record: &Protection) -> Result<(), String> {
+    pub(super) fn check_no_other_switch(&self, record: &BackupRecord) -> Result<(), String> {
         match self.other_records(record).into_iter().find_map(|other| Some((other, other.switch.as_ref()?))) {
             Some((other, switch)) => Err(format!("a {} of {} is in progress", switch.activity(), other.subject())),
             None => Ok(()),
@@ -31,7 +31,7 @@ impl<'a> ProtectedSlot<'a> {
     }
 
     /// Returns whether the group needs this record, or `None` without a group.
-    pub(super) fn is_needed_by_group(&self, record: &Protection) -> Option<bool> {
+    pub(super) fn is_needed_by_group(&self, record: &BackupRecord) -> Option<bool> {
         let has_backups = self.settings.backup.is_some() && (record.slot == 1 || record.backup.is_some());
         self.slots.is_group().then_some(has_backups || self.settings.standby.is_some())
     }
@@ -114,7 +114,7 @@ impl<'a> ProtectedSlot<'a> {
     }
 
     /// Checks that a switch to another node leaves no member and none of their data behind.
-    pub(super) fn check_takes_group(&self, record: &Protection, switch: &Switch) -> Result<(), String> {
+    pub(super) fn check_takes_group(&self, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
         let tables = self.tables;
         let Some(home) = record.home.filter(|home| self.slots.is_group() && *home != switch.to.node) else {
             return Ok(());

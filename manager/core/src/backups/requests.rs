@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, ControlError, ControlErrorKind, ControlReply, DataJobReports, DataWork, Id, NodeId, Protection,
-    ProtectionRequest, RecoveryPoint, Switch, SwitchCause, SwitchStage, Timestamp,
+    Activity, BackupAction, BackupRecord, ControlError, ControlErrorKind, ControlReply, DataJobReports, DataWork, Id,
+    NodeId, RecoveryPoint, Switch, SwitchCause, SwitchStage, Timestamp,
 };
 use shoal_syntax::label::{BACKUP_TO, STANDBY};
 
@@ -17,7 +17,7 @@ use crate::names::{name_list, truncate_middle};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
-use crate::volumes::protected::{ProtectedSlot, protections_of};
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
 pub(crate) fn list(
@@ -28,26 +28,28 @@ pub(crate) fn list(
 ) -> Result<ControlReply, ControlError> {
     let records = match reference {
         Some(reference) => find(tables, reference)?,
-        None => tables.protections().collect(),
+        None => tables.backup_records().collect(),
     };
-    Ok(ControlReply::Protections(records.into_iter().map(|record| view::view(tables, reports, record, now)).collect()))
+    Ok(ControlReply::BackupRecords(
+        records.into_iter().map(|record| view::view(tables, reports, record, now)).collect(),
+    ))
 }
 
 /// Returns the records that a reference names. A service stands for its slots that have a task, or for all of them if
 /// none has. In a group, a slot without a record stands for the group's.
-fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protection>>, ControlError> {
+fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRecord>>, ControlError> {
     let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
     if reference.is_empty() {
         let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
-        return Ok(vec![tables.protection_of("", 0).ok_or_else(|| missing(text.to_owned()))?]);
+        return Ok(vec![tables.backup_record_of("", 0).ok_or_else(|| missing(text.to_owned()))?]);
     }
     let (name, slot) = split_slot(reference);
     let spec = &find_service(tables, name)?.spec;
     let name = &spec.name;
-    let mut all: Vec<_> = tables.service_protections(name).collect();
+    let mut all: Vec<_> = tables.service_backup_records(name).collect();
     if spec.has_home() {
-        let own = tables.protection_of(name, slot.unwrap_or(1)).or_else(|| tables.protection_of(name, 1));
-        all = own.map_or_else(|| protections_of(tables, name, 1), |own| vec![own]);
+        let own = tables.backup_record_of(name, slot.unwrap_or(1)).or_else(|| tables.backup_record_of(name, 1));
+        all = own.map_or_else(|| backup_records_of(tables, name, 1), |own| vec![own]);
         all.retain(|record| record.slot == 1 || own.is_some());
         if all.len() == 1 {
             return Ok(all);
@@ -65,11 +67,11 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<Protectio
     }
     if let Some(slot) = slot {
         let record =
-            tables.protection_of(name, slot).ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
+            tables.backup_record_of(name, slot).ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
         return Ok(vec![record]);
     }
     let mut active = all.clone();
-    active.retain(|record| ProtectedSlot::new(tables, record).has_live_task());
+    active.retain(|record| BackedUpSlot::new(tables, record).has_live_task());
     Ok(if active.is_empty() { all } else { active })
 }
 
@@ -78,18 +80,18 @@ pub(crate) fn apply(
     pending: &mut PendingState,
     random: &mut Random,
     reference: &str,
-    request: &ProtectionRequest,
+    request: &BackupAction,
 ) -> Result<ControlReply, ControlError> {
     let mut records = find(pending.tables(), reference)?;
     let verb = match request {
-        ProtectionRequest::Backup => "back up",
-        ProtectionRequest::Verify => "verify the backups of",
-        ProtectionRequest::Restore { .. } => "restore",
-        ProtectionRequest::Failover { .. } => "fail over",
-        ProtectionRequest::Cancel => "cancel the work on",
+        BackupAction::Backup => "back up",
+        BackupAction::Verify => "verify the backups of",
+        BackupAction::Restore { .. } => "restore",
+        BackupAction::Failover { .. } => "fail over",
+        BackupAction::Cancel => "cancel the work on",
     };
-    let is_switch = matches!(request, ProtectionRequest::Restore { .. } | ProtectionRequest::Failover { .. });
-    if *request == ProtectionRequest::Verify {
+    let is_switch = matches!(request, BackupAction::Restore { .. } | BackupAction::Failover { .. });
+    if *request == BackupAction::Verify {
         // The slots share one repository.
         records.truncate(1);
     } else if is_switch && let [first, _, ..] = &records[..] {
@@ -108,26 +110,24 @@ pub(crate) fn apply(
         steps.extend(draft.finish());
     }
     execute_all(pending, random, steps);
-    let records = ids.iter().filter_map(|id| pending.tables().protection(*id));
-    Ok(ControlReply::Protections(
+    let records = ids.iter().filter_map(|id| pending.tables().backup_record(*id));
+    Ok(ControlReply::BackupRecords(
         records.map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now())).collect(),
     ))
 }
 
-fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), String> {
-    if *request != ProtectionRequest::Cancel
+fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
+    if *request != BackupAction::Cancel
         && let Some(switch) = &draft.record.switch
     {
         return Err(format!("a {} is in progress: wait for it, or use shoal backup cancel", switch.activity()));
     }
-    let can_serve = |record: &Protection| match request {
-        ProtectionRequest::Failover { .. } => record.standby.is_some(),
-        ProtectionRequest::Cancel => {
+    let can_serve = |record: &BackupRecord| match request {
+        BackupAction::Failover { .. } => record.standby.is_some(),
+        BackupAction::Cancel => {
             record.switch.is_some() || record.job(Activity::Backup).is_some() || record.job(Activity::Verify).is_some()
         }
-        ProtectionRequest::Backup | ProtectionRequest::Verify | ProtectionRequest::Restore { .. } => {
-            record.repository.is_some()
-        }
+        BackupAction::Backup | BackupAction::Verify | BackupAction::Restore { .. } => record.repository.is_some(),
     };
     if !can_serve(&draft.record)
         && let Some(other) = draft.slot.other_records(&draft.record).into_iter().find(|other| can_serve(other))
@@ -135,7 +135,7 @@ fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), Strin
         return Err(format!("{} does that for its group: name that service", other.service));
     }
     match request {
-        ProtectionRequest::Backup => {
+        BackupAction::Backup => {
             repository(draft.tables, &draft.record)?;
             let node = draft.snapshot_node()?;
             // A backup that is running lacks the latest writes, so this one follows it.
@@ -143,17 +143,17 @@ fn begin(draft: &mut Draft<'_>, request: &ProtectionRequest) -> Result<(), Strin
             let work = DataWork::Backup { may_begin_series: true, is_scheduled: false };
             draft.add_job(node, work, draft.slot.trees_on(node));
         }
-        ProtectionRequest::Verify if draft.record.job(Activity::Verify).is_some() => {}
-        ProtectionRequest::Verify => {
+        BackupAction::Verify if draft.record.job(Activity::Verify).is_some() => {}
+        BackupAction::Verify => {
             repository(draft.tables, &draft.record)?;
             schedule::begin_verification(draft)?;
         }
-        ProtectionRequest::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
-        &ProtectionRequest::Failover { is_forced } => {
+        BackupAction::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
+        &BackupAction::Failover { is_forced } => {
             let planned = switch::plan_failover(&draft.slot, &draft.record, SwitchCause::Failover { is_forced })?;
             switch::begin(draft, planned);
         }
-        ProtectionRequest::Cancel => {
+        BackupAction::Cancel => {
             if let Some(switch) = draft.record.switch.as_ref().filter(|switch| switch.stage == SwitchStage::Committed) {
                 return Err(format!("its {} is committed", switch.activity()));
             }
@@ -203,7 +203,7 @@ fn cancel(draft: &mut Draft<'_>, reason: &str) {
 
 /// Ends the work in progress in a recovered swarm, whose state may be older than the data.
 pub(crate) fn abandon(pending: &mut PendingState) {
-    for id in pending.tables().protections().map(|record| record.id).collect::<Vec<_>>() {
+    for id in pending.tables().backup_records().map(|record| record.id).collect::<Vec<_>>() {
         let mut random =
             Random::new([id.bits() as u64, (id.bits() >> 64) as u64, pending.index(), pending.now().0 as u64]);
         let Some(mut draft) = Draft::new(pending, &mut random, id) else { continue };

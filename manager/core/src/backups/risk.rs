@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Activity, NodeId, Protection, RecoveryPoint, Timestamp, VolumeRecord};
+use shoal_proto::model::{Activity, BackupRecord, NodeId, RecoveryPoint, Timestamp, VolumeRecord};
 
 use super::slot::users_of;
 use crate::names::{node_name, utc};
 use crate::store::Tables;
-use crate::volumes::protected::{has_tree, is_up, protections_of};
+use crate::volumes::backed_up::{backup_records_of, has_tree, is_up};
 
 /// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
 pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
@@ -15,7 +15,7 @@ pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<N
     let sharing = tables.copy_records(volume.node, &volume.name).filter(|other| other.is_current);
     let mut copies = Vec::new();
     let users = sharing.filter_map(|other| other.user.as_ref());
-    for record in users.flat_map(|user| protections_of(tables, &user.service_name, user.slot)) {
+    for record in users.flat_map(|user| backup_records_of(tables, &user.service_name, user.slot)) {
         if let Some(standby) = &record.standby
             && covers(&standby.point)
             && !lost.contains(&standby.copy.node)
@@ -39,7 +39,7 @@ pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<N
 }
 
 /// Returns whether the slot's repository may be damaged. Any slot that shares it may have verified it.
-pub(super) fn has_failed_verification(tables: &Tables, record: &Protection) -> bool {
+pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) -> bool {
     let Some((location, _)) = &record.repository else { return false };
     let outcomes = users_of(tables, location).filter_map(|user| user.outcomes.get(&Activity::Verify));
     outcomes.max_by_key(|outcome| outcome.at).is_some_and(|outcome| outcome.failures > 0)

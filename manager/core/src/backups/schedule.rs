@@ -6,9 +6,9 @@ use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStag
 use super::credentials;
 use super::draft::Draft;
 use super::risk::has_failed_verification;
-use crate::limits::{BACKUP_RETRY_MAX, PROTECTION_RETRY, PROTECTION_RETRY_MAX};
+use crate::limits::{BACKUP_RETRY_MAX, DATA_JOB_RETRY, DATA_JOB_RETRY_MAX};
 use crate::versions::can_store;
-use crate::volumes::protected::ready_manager;
+use crate::volumes::backed_up::ready_manager;
 
 /// Forgets what is known about a repository that the labels no longer name.
 pub(super) fn follow_labels(draft: &mut Draft<'_>) {
@@ -78,12 +78,12 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     let (Ok(node), Some(_)) = (draft.snapshot_node(), &draft.record.repository) else { return };
     // A missing restic or a wrong password shows at once, and not only when a backup is due.
     let is_checked = draft.record.outcomes.get(&Activity::Check).is_some_and(|outcome| outcome.failures == 0);
-    if !is_checked && draft.may_begin(Activity::Check, PROTECTION_RETRY_MAX) {
+    if !is_checked && draft.may_begin(Activity::Check, DATA_JOB_RETRY_MAX) {
         draft.add_job(node, DataWork::Check, Vec::new());
     }
     // The pause lets a client see that the previous backup has ended.
     let has_paused =
-        draft.record.outcomes.get(&Activity::Backup).is_none_or(|last| draft.now >= last.at + PROTECTION_RETRY);
+        draft.record.outcomes.get(&Activity::Backup).is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
     if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_RETRY_MAX) {
         let trees = draft.slot.trees_on(node);
         // A directory, unlike a volume, gets a new identity in a restore or a failover, which drop the old one.

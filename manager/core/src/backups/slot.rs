@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    CONFINED, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, Protection, Task, TaskId, TaskState,
+    BackupRecord, CONFINED, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, Task, TaskId, TaskState,
     Timestamp, Tree,
 };
 
@@ -13,13 +13,13 @@ use crate::names::display_name;
 use crate::predicates::is_live;
 use crate::store::Tables;
 use crate::store::mounts::{local_mounts, volume_name};
-use crate::volumes::protected::{ProtectedSlot, check_node, has_path, has_tree, is_up, protections_of};
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, check_node, has_path, has_tree, is_up};
 use crate::volumes::{advice, records};
 
-impl<'a> ProtectedSlot<'a> {
+impl<'a> BackedUpSlot<'a> {
     /// Like [`Self::check_complete`], but also fails if the home does not find a volume. Snapshots are still tried then,
     /// because they make the node look again.
-    pub(crate) fn check_intact(&self, record: &Protection) -> Result<(), String> {
+    pub(crate) fn check_intact(&self, record: &BackupRecord) -> Result<(), String> {
         for volume in self.needed_volumes() {
             if let Some(fault) = volume.fault {
                 return Err(advice::describe_fault(self.tables, &volume, fault));
@@ -29,7 +29,7 @@ impl<'a> ProtectedSlot<'a> {
     }
 
     /// Returns the tasks that may be writing to the trees on a node, including those of other slots, and all of a group.
-    pub(super) fn writers_on(&self, record: &Protection, node: NodeId) -> Vec<&'a Arc<Task>> {
+    pub(super) fn writers_on(&self, record: &BackupRecord, node: NodeId) -> Vec<&'a Arc<Task>> {
         let mut trees = self.trees();
         // The copy may have the volumes of a service that has left the group since.
         trees.extend(record.standby.iter().flat_map(|standby| &standby.point.trees).cloned());
@@ -128,21 +128,21 @@ pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
 
 /// Returns whether the task's slot or its group has a standby copy, complete or not.
 pub(crate) fn has_standby(tables: &Tables, task: &Task) -> bool {
-    protections_of(tables, &task.service_name, task.slot).iter().any(|record| record.copies().next().is_some())
+    backup_records_of(tables, &task.service_name, task.slot).iter().any(|record| record.copies().next().is_some())
 }
 
 /// Returns the records of the slots that use a repository.
-pub(super) fn users_of<'a>(tables: &'a Tables, location: &'a str) -> impl Iterator<Item = &'a Arc<Protection>> {
-    tables.protections().filter(move |record| record.repository.as_ref().is_some_and(|(to, _)| to == location))
+pub(super) fn users_of<'a>(tables: &'a Tables, location: &'a str) -> impl Iterator<Item = &'a Arc<BackupRecord>> {
+    tables.backup_records().filter(move |record| record.repository.as_ref().is_some_and(|(to, _)| to == location))
 }
 
 /// Returns the record's home if it is down, disconnected or removed.
-pub(super) fn unreachable_home(tables: &Tables, record: &Protection) -> Option<NodeId> {
+pub(super) fn unreachable_home(tables: &Tables, record: &BackupRecord) -> Option<NodeId> {
     record.home.filter(|home| !is_up(tables, *home))
 }
 
 /// Returns when the home became unreachable, if it is.
-pub(super) fn lost_at(tables: &Tables, record: &Protection, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn lost_at(tables: &Tables, record: &BackupRecord, now: Timestamp) -> Option<Timestamp> {
     let home = unreachable_home(tables, record)?;
     Some(record.lost_at.unwrap_or_else(|| tables.node(home).map_or(now, |node| node.status.since)))
 }

@@ -13,10 +13,10 @@ use shoal_proto::model::{
 
 use super::draft::Draft;
 use crate::constraint::satisfies_all;
-use crate::limits::{DATA_JOBS_MAX, PROTECTION_RETRY_MAX, STANDBY_PATIENCE};
+use crate::limits::{DATA_JOB_RETRY_MAX, DATA_JOBS_MAX, STANDBY_PATIENCE};
 use crate::predicates::is_live;
 use crate::reconcile::scheduler::{check_room, label_value};
-use crate::volumes::protected::{ProtectedSlot, check_node, has_tree, is_up};
+use crate::volumes::backed_up::{BackedUpSlot, check_node, has_tree, is_up};
 
 /// The node labels that define failure domains, after those of the service's placement preferences. Widest first.
 const DOMAIN_LABELS: [&str; 4] =
@@ -39,7 +39,7 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         }
         None => has_started,
     };
-    if !is_due || !draft.may_begin(Activity::Standby, PROTECTION_RETRY_MAX.max(settings.interval)) {
+    if !is_due || !draft.may_begin(Activity::Standby, DATA_JOB_RETRY_MAX.max(settings.interval)) {
         return;
     }
     choose_successor(draft, home);
@@ -150,7 +150,7 @@ fn can_stay(draft: &Draft<'_>, copy: StagedCopy, home: NodeId, best: &Node) -> b
 }
 
 /// Returns the best node for a copy, other than `home`.
-pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'a Node, String> {
+pub(super) fn best_node<'a>(slot: &BackedUpSlot<'a>, home: NodeId) -> Result<&'a Node, String> {
     let tables = slot.tables;
     let trees = slot.trees();
     let mut obstacle = "the swarm has no other node".to_owned();
@@ -163,7 +163,7 @@ pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'
     }
     let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
     if suitable.len() > 1 {
-        for copy in tables.protections().flat_map(|record| record.copies()) {
+        for copy in tables.backup_records().flat_map(|record| record.copies()) {
             *copies.entry(copy.node).or_default() += 1;
         }
     }
@@ -172,13 +172,13 @@ pub(super) fn best_node<'a>(slot: &ProtectedSlot<'a>, home: NodeId) -> Result<&'
 }
 
 /// Checks that the node could run the slot's task now, or those of its group.
-pub(super) fn check_fit(slot: &ProtectedSlot<'_>, node: &Node) -> Result<(), String> {
+pub(super) fn check_fit(slot: &BackedUpSlot<'_>, node: &Node) -> Result<(), String> {
     check_node(slot.tables, node.id)?;
     check_room(slot.tables, &slot.slots.next, node)
 }
 
 /// Returns, for each kind of failure domain, whether the node may be in the same one as `home`.
-fn shared_domains(slot: &ProtectedSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
+fn shared_domains(slot: &BackedUpSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
     let preferences = slot.next().into_iter().flat_map(|next| &next.spec.placement.preferences);
     let is_shared = |label: &str| {
         let own = slot.tables.node(home).and_then(|home| label_value(label, home));

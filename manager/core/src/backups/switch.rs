@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, DataJobSuccess, DataWork, Move, NodeId, NodeState, Protection, Switch, SwitchCause, SwitchStage, Task,
+    Activity, BackupRecord, DataJobSuccess, DataWork, Move, NodeId, NodeState, Switch, SwitchCause, SwitchStage, Task,
     TaskState, Timestamp, Tree, VolumeRecord,
 };
 use shoal_syntax::label::STANDBY_MAX_AGE;
@@ -15,7 +15,7 @@ use super::draft::Draft;
 use super::risk::age;
 use super::slot::{lost_at, unreachable_home, uses};
 use super::standby::check_fit;
-use crate::limits::PROTECTION_RETRY_MAX;
+use crate::limits::DATA_JOB_RETRY_MAX;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
 use crate::predicates::{confirm_stopped, is_in_maintenance, is_live};
@@ -24,15 +24,15 @@ use crate::reconcile::execute_all;
 use crate::store::mounts::local_mounts;
 use crate::store::{PendingState, Slot};
 use crate::volumes::advice::{self, restore_remedy};
+use crate::volumes::backed_up::{BackedUpSlot, has_tree, is_up};
 use crate::volumes::changes::successor;
 use crate::volumes::groups::Group;
-use crate::volumes::protected::{ProtectedSlot, has_tree, is_up};
 use crate::volumes::records::home_name;
 use crate::volumes::slot_set::{is_wanted, member_tasks};
 use crate::volumes::{records, upgrade};
 
 /// Returns why the managers cannot prove that an unreachable home has stopped writing.
-pub(super) fn fence_reason(slot: &ProtectedSlot<'_>, record: &Protection) -> Option<String> {
+pub(super) fn fence_reason(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<String> {
     let home = unreachable_home(slot.tables, record)?;
     let task = if slot.is_leased() {
         // The other writers stop when the lease expires.
@@ -45,7 +45,7 @@ pub(super) fn fence_reason(slot: &ProtectedSlot<'_>, record: &Protection) -> Opt
 }
 
 /// Returns why a last snapshot from a reachable home would not have all data.
-fn check_last_sync(slot: &ProtectedSlot<'_>, record: &Protection) -> Result<(), String> {
+fn check_last_sync(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Result<(), String> {
     slot.check_intact(record)?;
     let Some(home) = record.home else { return Ok(()) };
     match slot.writers_on(record, home).iter().find(|task| !is_in_slot(task, record) && !slot.slots.has_task(task)) {
@@ -55,14 +55,14 @@ fn check_last_sync(slot: &ProtectedSlot<'_>, record: &Protection) -> Result<(), 
 }
 
 /// Returns whether the task has the record's slot, in its service or in an earlier one with the same name.
-fn is_in_slot(task: &Task, record: &Protection) -> bool {
+fn is_in_slot(task: &Task, record: &BackupRecord) -> bool {
     task.service_name == record.service && task.slot == record.slot
 }
 
 /// Returns the failover that can begin now, or the reason why none can.
 pub(super) fn plan_failover(
-    slot: &ProtectedSlot<'_>,
-    record: &Protection,
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
     cause: SwitchCause,
 ) -> Result<Switch, String> {
     let tables = slot.tables;
@@ -83,8 +83,8 @@ pub(super) fn plan_failover(
 
 /// Like [`plan_failover`], for a home that was lost at the given time.
 pub(super) fn plan_automatic(
-    slot: &ProtectedSlot<'_>,
-    record: &Protection,
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
     lost_at: Timestamp,
 ) -> Result<Switch, String> {
     let switch = plan_failover(slot, record, SwitchCause::AutomaticFailover)?;
@@ -98,8 +98,8 @@ pub(super) fn plan_automatic(
 
 /// Returns when the home became unreachable, if it is and the slot has a task that fails over automatically.
 pub(super) fn failover_wanted_since(
-    slot: &ProtectedSlot<'_>,
-    record: &Protection,
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
     now: Timestamp,
 ) -> Option<Timestamp> {
     let will_return = record.home.and_then(|home| slot.tables.node(home)).is_some_and(|home| is_in_maintenance(home));
@@ -108,7 +108,7 @@ pub(super) fn failover_wanted_since(
 }
 
 /// Checks what must hold from the beginning of a switch until its commit.
-pub(super) fn check_can_commit(slot: &ProtectedSlot<'_>, record: &Protection, switch: &Switch) -> Result<(), String> {
+pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
     let trees = &switch.point.trees;
     if slot.service.is_none() {
         return Err("the service was removed".to_owned());
@@ -141,7 +141,7 @@ fn is_forced(switch: &Switch) -> bool {
 }
 
 /// Checks that a failover leaves no writer on the home, and that only a forced one leaves reachable writes there.
-fn check_can_leave_home(slot: &ProtectedSlot<'_>, record: &Protection, switch: &Switch) -> Result<(), String> {
+fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
     let tables = slot.tables;
     if record.home != switch.from {
         return Err("its data has moved".to_owned());
@@ -216,7 +216,7 @@ fn begin_automatic(draft: &mut Draft<'_>) {
     let is_home_removed = draft.record.home.is_some_and(|home| draft.tables.node(home).is_none());
     let has_waited = draft.slot.failover_delay().is_some_and(|delay| draft.now >= lost_at + delay);
     if (is_home_removed || has_waited)
-        && draft.may_begin(Activity::Failover, PROTECTION_RETRY_MAX)
+        && draft.may_begin(Activity::Failover, DATA_JOB_RETRY_MAX)
         && let Ok(switch) = plan_automatic(&draft.slot, &draft.record, lost_at)
     {
         begin(draft, switch);
@@ -440,7 +440,7 @@ fn left_on_source(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
 /// For a dry run: commits the automatic failovers from nodes that are down, without waiting.
 pub(crate) fn assume_failovers(pending: &mut PendingState, random: &mut Random) {
     let tables = pending.tables();
-    let lost = tables.protections().filter(|record| unreachable_home(tables, record).is_some());
+    let lost = tables.backup_records().filter(|record| unreachable_home(tables, record).is_some());
     for id in lost.map(|record| record.id).collect::<Vec<_>>() {
         let Some(mut draft) = Draft::new(pending, random, id) else { continue };
         if let Some(lost_at) = failover_wanted_since(&draft.slot, &draft.record, draft.now)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use shoal_proto::model::{
-    Activity, ActivityView, DataJobReports, Protection, ProtectionView, Service, Switch, SwitchStage, Timestamp,
+    Activity, ActivityView, BackupRecord, BackupView, DataJobReports, Service, Switch, SwitchStage, Timestamp,
 };
 use shoal_syntax::label::STANDBY;
 
@@ -14,11 +14,11 @@ use crate::labels::backups::late_after;
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
-use crate::volumes::protected::{ProtectedSlot, check_node, is_up, protections_of};
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, check_node, is_up};
 use crate::volumes::records::home_name;
 
 /// Describes a record for clients, with the progress of its jobs and its problems.
-pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &Protection, now: Timestamp) -> ProtectionView {
+pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRecord, now: Timestamp) -> BackupView {
     let mut running = BTreeMap::new();
     for job in record.jobs.iter().rev() {
         let Some(activity) = job.work.activity() else { continue };
@@ -38,10 +38,10 @@ pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &Protectio
         let status = obstacle.clone().unwrap_or_else(|| stage(tables, switch));
         running.entry(switch.activity()).or_insert(ActivityView { status, progress: Default::default() });
     }
-    let slot = ProtectedSlot::new(tables, record);
+    let slot = BackedUpSlot::new(tables, record);
     let mut problems = problems(tables, record, now);
     problems.extend(obstacle.map(|text| (Activity::Standby, text)));
-    ProtectionView {
+    BackupView {
         object: record.clone(),
         now,
         home_name: record.home.map(|node| home_name(tables, node)).unwrap_or_default(),
@@ -66,24 +66,24 @@ fn stage(tables: &Tables, switch: &Switch) -> String {
 
 /// Returns what is late or has failed, with at most one message each for `Backup` and `Standby`.
 #[must_use]
-pub fn problems(tables: &Tables, record: &Protection, now: Timestamp) -> Vec<(Activity, String)> {
-    let slot = ProtectedSlot::new(tables, record);
+pub fn problems(tables: &Tables, record: &BackupRecord, now: Timestamp) -> Vec<(Activity, String)> {
+    let slot = BackedUpSlot::new(tables, record);
     let backup = backup_problem(&slot, record, now).map(|text| (Activity::Backup, text));
     let standby = standby_problem(&slot, record, now).map(|text| (Activity::Standby, text));
     backup.into_iter().chain(standby).collect()
 }
 
-fn failure(record: &Protection, activity: Activity, what: &str) -> Option<String> {
+fn failure(record: &BackupRecord, activity: Activity, what: &str) -> Option<String> {
     let outcome = record.outcomes.get(&activity).filter(|outcome| outcome.failures > 0)?;
     Some(format!("{what}: {}", outcome.message))
 }
 
-fn warning(record: &Protection, activity: Activity) -> Option<String> {
+fn warning(record: &BackupRecord, activity: Activity) -> Option<String> {
     let text = &record.outcomes.get(&activity)?.details.warning;
     (!text.is_empty()).then(|| text.clone())
 }
 
-fn backup_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp) -> Option<String> {
+fn backup_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let settings = slot.settings.backup.as_ref()?;
     let home = record.home?;
     if let Err(reason) = slot
@@ -111,7 +111,7 @@ fn backup_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp)
         .or_else(|| warnings::no_schedule(settings))
 }
 
-fn standby_problem(slot: &ProtectedSlot<'_>, record: &Protection, now: Timestamp) -> Option<String> {
+fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let home = record.home?;
     let Some(settings) = slot.settings.standby else {
         let age = age(now, record.standby.as_ref()?.point.at);
@@ -156,9 +156,9 @@ pub(crate) fn notes(tables: &Tables, service: &Service, now: Timestamp) -> Vec<S
     let mut notes = Vec::new();
     let name = &service.spec.name;
     let records = if service.spec.has_home() {
-        protections_of(tables, name, 1)
+        backup_records_of(tables, name, 1)
     } else {
-        tables.service_protections(name).collect()
+        tables.service_backup_records(name).collect()
     };
     for record in records {
         if notes.len() >= LOSSES_MAX {

@@ -49,7 +49,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListAlerts
         | Request::GetFloating
         | Request::ListMoves
-        | Request::ListProtections { .. }
+        | Request::ListBackupRecords { .. }
         | Request::CheckRelease { .. }
         | Request::ListRevisions { .. }
         | Request::GetMove { .. }
@@ -77,7 +77,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::PauseHost { .. }
         | Request::Alert { .. }
         | Request::CreateMove { .. }
-        | Request::Protect { .. }
+        | Request::RequestBackupAction { .. }
         | Request::Access { .. }
         | Request::Release { .. }
         | Request::RemoveRevisions { .. }
@@ -166,7 +166,7 @@ impl Reader<'_> {
             ControlRequest::ListRevisions { stack, number } => {
                 view::list(tables, &|service| self.traffic.with_evidence(service), stack, *number)?
             }
-            ControlRequest::ListProtections { reference } => {
+            ControlRequest::ListBackupRecords { reference } => {
                 backups::requests::list(tables, self.data_jobs, reference.as_deref(), self.now)?
             }
             ControlRequest::ListAlerts => alerts::requests::list(tables, self.now),

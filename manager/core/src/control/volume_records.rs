@@ -16,7 +16,7 @@ use crate::predicates::is_live;
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
-use crate::volumes::protected::wants_standby;
+use crate::volumes::backed_up::wants_standby;
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;
 use crate::volumes::{advice, changes, records};

@@ -89,7 +89,7 @@ fn apply(
         }
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
         ControlRequest::ForgetHome { service, node } => homes::forget(pending_state, random, &service, &node),
-        ControlRequest::Protect { reference, request } => {
+        ControlRequest::RequestBackupAction { reference, request } => {
             backups::requests::apply(pending_state, random, &reference, &request)
         }
         ControlRequest::Access { request } => users::apply(pending_state, random, *request),

@@ -13,7 +13,7 @@ use super::sources::is_manager;
 use crate::ObjectKey;
 use crate::limits::IMAGE_COPIES;
 use crate::store::Tables;
-use crate::volumes::protected::protections_of;
+use crate::volumes::backed_up::backup_records_of;
 
 /// The outcome for one image.
 #[derive(Debug, Default)]
@@ -34,8 +34,8 @@ pub(super) fn choose(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: 
         let Some(service) = tables.service(*id) else { continue };
         can_sleep |= service.can_sleep();
         // A failover must not wait for a download.
-        let mut records: Vec<_> = tables.service_protections(&service.spec.name).collect();
-        records.extend(protections_of(tables, &service.spec.name, 1));
+        let mut records: Vec<_> = tables.service_backup_records(&service.spec.name).collect();
+        records.extend(backup_records_of(tables, &service.spec.name, 1));
         let standbys = records.iter().filter_map(|record| Some(record.standby.as_ref()?.copy.node));
         choice.keepers.extend(standbys.filter(|id| nodes.get(id).is_some_and(|node| node.has_reported)));
     }

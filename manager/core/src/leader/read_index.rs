@@ -108,7 +108,7 @@ impl LeaderState {
             members,
             moves: &self.cache.moves,
             volumes: &self.cache.volumes,
-            data_jobs: &self.protection.reports,
+            data_jobs: &self.backup_record.reports,
             traffic: &self.traffic,
             now: self.now,
         };

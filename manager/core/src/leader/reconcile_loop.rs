@@ -105,7 +105,7 @@ impl LeaderState {
         self.absorb_changes();
         self.traffic.advance(&mut self.pending_state, &mut self.random);
         let wall = self.wall_clock();
-        self.protection.advance(&mut self.pending_state, &mut self.random, wall);
+        self.backup_record.advance(&mut self.pending_state, &mut self.random, wall);
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
             self.advance_woken_releases();
@@ -206,7 +206,7 @@ impl LeaderState {
                 _ => {}
             }
             self.woken_releases.extend(release_to_wake(self.pending_state.tables(), &change));
-            self.protection.on_change(&change);
+            self.backup_record.on_change(&change);
             self.floating.on_change(&change);
             self.traffic.on_change(&change, self.pending_state.tables(), self.now);
             self.problems.on_change(&change, self.pending_state.tables(), self.now);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// The replicas that have backups or a standby copy. The leader examines each once in a `PROTECTION_POLL`.
-pub(crate) const PROTECTED_SLOTS_MAX: u64 = 1000;
+/// The replicas that have backups or a standby copy. The leader examines each once in a `BACKUP_POLL`.
+pub(crate) const BACKED_UP_SLOTS_MAX: u64 = 1000;
 
 /// How late a snapshot or an automatic failover may begin.
-pub(crate) const PROTECTION_POLL: Duration = Duration::from_secs(1);
+pub(crate) const BACKUP_POLL: Duration = Duration::from_secs(1);
 
 /// The volumes and directories of one snapshot. Each job lists them.
 pub(crate) const SNAPSHOT_TREES_MAX: usize = 32;
@@ -27,13 +27,13 @@ pub(crate) const STANDBY_SLACK: Duration = Duration::from_mins(1);
 pub(crate) const BACKUP_SLACK: Duration = Duration::from_mins(10);
 
 /// The first delay before failed work is repeated. It doubles, because each attempt may freeze the service.
-pub(crate) const PROTECTION_RETRY: Duration = Duration::from_secs(2);
+pub(crate) const DATA_JOB_RETRY: Duration = Duration::from_secs(2);
 
 /// The longest such delay for a scheduled backup.
 pub(crate) const BACKUP_RETRY_MAX: Duration = Duration::from_hours(1);
 
 /// The longest such delay for other work, unless the standby's interval is longer.
-pub(crate) const PROTECTION_RETRY_MAX: Duration = Duration::from_mins(1);
+pub(crate) const DATA_JOB_RETRY_MAX: Duration = Duration::from_mins(1);
 
 /// The secret of a DNS provider or of a repository. The latter is part of each of its jobs.
 pub(crate) const CREDENTIALS_BYTES: usize = 16 << 10;

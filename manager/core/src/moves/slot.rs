@@ -16,7 +16,7 @@ use crate::predicates::is_live;
 use crate::reconcile::scheduler::check_room;
 use crate::store::mounts::{data_paths, is_mounted, local_mounts, paths_read_at_home};
 use crate::store::{Slot, Tables};
-use crate::volumes::protected::{home_of_binds, is_being_renamed, switch_of};
+use crate::volumes::backed_up::{home_of_binds, is_being_renamed, switch_of};
 use crate::volumes::slot_set::{SlotSet, member_tasks, members};
 use crate::volumes::waiting::wait_policy;
 use crate::volumes::{advice, records};

@@ -46,7 +46,7 @@ impl Controller {
         dirty.extend(tables.services().map(|service| Subject::Service(service.id)));
         dirty.extend(tables.routed_hosts().map(|host| Subject::Route(host.clone())));
         dirty.extend(tables.alert_channels().map(|channel| Subject::Channel(channel.id)));
-        dirty.extend(tables.protections().map(|record| data_of(&record.service)));
+        dirty.extend(tables.backup_records().map(|record| data_of(&record.service)));
         let failed = tables.revisions().filter(|revision| revision.failure.is_some());
         dirty.extend(failed.map(|revision| Subject::Stack(revision.stack.clone())));
         let left = tables.volume_records().filter(|record| record.is_left_behind());
@@ -88,7 +88,7 @@ impl Controller {
                 let failed = failures.filter_map(|failure| tables.service_named(&failure.service));
                 self.dirty.extend(failed.map(|service| Subject::Service(service.id)).chain([Subject::Stack(stack)]));
             }
-            Change::Protection(it) => self.dirty.extend(it.id(|record| data_of(&record.service))),
+            Change::BackupRecord(it) => self.dirty.extend(it.id(|record| data_of(&record.service))),
             Change::VolumeRecord(it) => {
                 let left = it.before.iter().chain(&it.after).filter(|record| record.is_left_behind());
                 self.dirty.extend(left.filter_map(|record| Some(data_of(&record.user.as_ref()?.service_name))));

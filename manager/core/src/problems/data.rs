@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, ProblemSubject, Protection, Rule, SubjectKind};
+use shoal_proto::model::{Activity, BackupRecord, ProblemSubject, Rule, SubjectKind};
 
 use super::check::{Check, subject};
 use super::nodes::loss;
@@ -10,8 +10,8 @@ use crate::allowances::ownership::stack_of_user;
 use crate::backups;
 use crate::names::{node_name, utc};
 use crate::store::Tables;
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::groups::Group;
-use crate::volumes::protected::{ProtectedSlot, protections_of};
 use crate::volumes::{advice, records};
 
 /// `shoal backup status` lists the other slots.
@@ -34,8 +34,8 @@ pub(super) fn shares_with_other_stack(tables: &Tables, service: &str) -> bool {
 }
 
 /// Names the copy from which each slot can get its data back, in sentences that each begin with a space.
-pub(super) fn recovery_advice(tables: &Tables, slots: Vec<&Arc<Protection>>) -> String {
-    let describe = |record: &Protection| {
+pub(super) fn recovery_advice(tables: &Tables, slots: Vec<&Arc<BackupRecord>>) -> String {
+    let describe = |record: &BackupRecord| {
         let (copy, point, command) = match &record.standby {
             Some(it) => (format!("standby copy on {}", node_name(tables, it.copy.node)), &it.point, "service failover"),
             None => ("backup".to_owned(), record.backup.as_ref()?, "backup restore"),
@@ -51,7 +51,7 @@ pub(super) fn recovery_advice(tables: &Tables, slots: Vec<&Arc<Protection>>) -> 
 pub(super) fn check(check: &mut Check<'_>, service: &str) {
     let tables = check.tables;
     check.work += tables.service_volume_records(service).count();
-    if tables.service_named(service).is_some() || tables.service_protections(service).next().is_some() {
+    if tables.service_named(service).is_some() || tables.service_backup_records(service).next().is_some() {
         check.subject = Some(data_subject(tables, service, service));
     }
     check_copies(check, service);
@@ -60,7 +60,7 @@ pub(super) fn check(check: &mut Check<'_>, service: &str) {
     let user = records::user_name(tables, record);
     let title = format!("{user} left its volume {} behind on {}", record.name, advice::location(tables, record));
     let slot = record.user.as_ref().map_or(0, |user| user.slot);
-    let mut copies = protections_of(tables, service, slot);
+    let mut copies = backup_records_of(tables, service, slot);
     copies.retain(|copy| copy.service == service || !shares_with_other_stack(tables, service));
     let fix = format!(
         "Run `shoal explain {service}` to see how to return to the data.{} To give the old data up, run `{}`.",
@@ -75,7 +75,7 @@ pub(super) fn check(check: &mut Check<'_>, service: &str) {
 pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     let tables = check.tables;
     let mut found = Vec::new();
-    for record in tables.service_protections(service) {
+    for record in tables.service_backup_records(service) {
         check.depends_on_time = true;
         check.work += 100;
         for (activity, text) in backups::problems(tables, record, check.now) {
@@ -91,7 +91,7 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     }
     // What no lost node explains comes first.
     let Some((record, activity, text, lost)) = found.iter().min_by_key(|(.., lost)| lost.is_some()) else { return };
-    let slot = ProtectedSlot::new(tables, record);
+    let slot = BackedUpSlot::new(tables, record);
     let name = record.subject();
     let copy = if *activity == Activity::Backup { "backup" } else { "standby copy" };
     let is_shared = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
@@ -115,7 +115,7 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
 }
 
 /// The command before a snapshot runs in the task, so its output can contain log lines and environment values.
-fn may_quote_command(slot: &ProtectedSlot<'_>, record: &Protection, activity: Activity) -> bool {
+fn may_quote_command(slot: &BackedUpSlot<'_>, record: &BackupRecord, activity: Activity) -> bool {
     let has_backup_command = slot.settings.backup.as_ref().is_some_and(|backup| backup.command.is_some());
     let has_command = slot.settings.command.is_some() || activity == Activity::Backup && has_backup_command;
     has_command && record.outcomes.get(&activity).is_some_and(|outcome| outcome.failures > 0)

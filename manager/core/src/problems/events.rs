@@ -3,7 +3,7 @@
 //! An event follows from the change that completes it, and not from the state, so those from before an upgrade have none.
 
 use shoal_proto::model::{
-    Activity, Problem, Protection, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
+    Activity, BackupRecord, Problem, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
     SwitchCause, Timestamp, UpdateState,
 };
 use shoal_syntax::human::byte_size;
@@ -28,7 +28,7 @@ pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Opt
             of_revision(tables, after)
         }
         Change::Service(Difference { before: Some(old), after: Some(new) }) => of_update(tables, old, new, now),
-        Change::Protection(Difference { before: Some(old), after: Some(new) }) => of_failover(tables, old, new),
+        Change::BackupRecord(Difference { before: Some(old), after: Some(new) }) => of_failover(tables, old, new),
         _ => None,
     }
 }
@@ -84,7 +84,7 @@ fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp)
     Some(Event { problem: problem(Rule::Release, service_subject(after), since, [&title, &cause, ""]), has_failed })
 }
 
-fn of_failover(tables: &Tables, before: &Protection, after: &Protection) -> Option<Event> {
+fn of_failover(tables: &Tables, before: &BackupRecord, after: &BackupRecord) -> Option<Event> {
     let switch = before.switch.as_ref()?;
     let outcome = after.outcomes.get(&Activity::Failover)?;
     if outcome.failures > 0 || before.outcomes.get(&Activity::Failover) == Some(outcome) {

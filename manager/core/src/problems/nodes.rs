@@ -66,7 +66,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     let state = if status.state == NodeState::Down { "down" } else { "not connected" };
     let cause = format!("The leader receives no heartbeats from it ({}).", status.message);
     let recovery =
-        recovery_advice(tables, tables.protections().filter(|record| record.home == Some(node.id)).collect());
+        recovery_advice(tables, tables.backup_records().filter(|record| record.home == Some(node.id)).collect());
     let demote = if node.manager.is_some() { "demote it and " } else { "" };
     let mut fix = check_daemon(name);
     if is_in_maintenance(node) {
@@ -80,7 +80,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     if !data.is_empty() {
         fix += &format!(" That abandons the data in {}.", name_list(data));
     }
-    check.work += tables.protections().count();
+    check.work += tables.backup_records().count();
     let finding = check.add(Rule::NodeDown, &format!("Node {name} is {state}"), &cause, &fix);
     finding.problem.since = status.since;
     // The node had been silent for this long when it was marked.

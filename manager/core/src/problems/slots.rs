@@ -11,7 +11,7 @@ use super::nodes::loss;
 use crate::limits::{BACKOFF_RESET_AFTER, CRASH_LOOP_WINDOW};
 use crate::predicates::{has_failed, has_run_for, is_current, is_live, is_lost, is_stopping, must_evacuate};
 use crate::store::{Slot, Tables};
-use crate::volumes::protected::switch_of;
+use crate::volumes::backed_up::switch_of;
 
 /// Returns whether the task has ended on its own, in a way for which its restart policy replaces it.
 #[must_use]

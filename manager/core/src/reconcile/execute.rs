@@ -13,7 +13,7 @@ use crate::plan::tasks::new_task;
 use crate::random::Random;
 use crate::rotation::note_returning_secrets;
 use crate::store::{PendingState, Tables};
-use crate::volumes::protected::task_lease;
+use crate::volumes::backed_up::task_lease;
 use crate::volumes::{changes, returning};
 
 /// Applies steps in order, all in the open log entry.
@@ -65,8 +65,8 @@ pub(crate) fn execute(pending: &mut PendingState, random: &mut Random, step: Ste
             revision.policy.is_atomic = true;
             revision.failure = Some(*failure);
         }),
-        Step::SetProtection(record) => pending.put(*record),
-        Step::DeleteProtection { id } => pending.remove(ObjectKey::Protection(id)),
+        Step::SetBackupRecord(record) => pending.put(*record),
+        Step::DeleteBackupRecord { id } => pending.remove(ObjectKey::BackupRecord(id)),
         Step::SetProblemRecord(record) => pending.put(*record),
         Step::DeleteProblemRecord { id } => pending.remove(ObjectKey::ProblemRecord(id)),
         Step::SetFloatingAddress(record) => pending.put(*record),

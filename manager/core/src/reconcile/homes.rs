@@ -12,9 +12,9 @@ use crate::names::truncate_middle;
 use crate::plan::{Plan, Step};
 use crate::predicates::{accepts_tasks, is_current, is_live};
 use crate::store::{Tables, occupies};
+use crate::volumes::backed_up::task_lease;
 use crate::volumes::changes;
 use crate::volumes::groups::{Group, awaited_spec, required_home};
-use crate::volumes::protected::task_lease;
 use crate::volumes::reports::ReportedVolumes;
 
 /// Returns the tasks that need a home, by the name of their service.
@@ -47,7 +47,7 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
         return plan;
     }
     let is_switching =
-        group.members.iter().any(|spec| tables.service_protections(&spec.name).any(|slot| slot.switch.is_some()));
+        group.members.iter().any(|spec| tables.service_backup_records(&spec.name).any(|slot| slot.switch.is_some()));
     let is_moving = waiting.iter().filter_map(|id| tables.task(*id)).any(|task| tables.move_holding(task).is_some());
     let occasion = if waiting.is_empty() || is_switching || is_moving { Occasion::Change } else { Occasion::Task };
     let mut error = String::new();

@@ -61,8 +61,9 @@ macro_rules! with_kinds {
                 list: "certificates", get: certificate, all: certificates, set: set_certificate,
                 weight: NODE_WEIGHT, order: 5
             }
-            Protection(ProtectionId) {
-                list: "protections", get: protection, all: protections, set: set_protection,
+            #[serde(rename = "Protection")]
+            BackupRecord(BackupRecordId) {
+                list: "protections", get: backup_record, all: backup_records, set: set_backup_record,
                 weight: SERVICE_WEIGHT, order: 5
             }
             Home(HomeId) {

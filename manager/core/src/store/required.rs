@@ -9,8 +9,8 @@ mod fields;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AccessRequest, AssignmentDiff, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions, Labels,
-    MountKind, NetworkSpec, NodeSpec, Privileges, Protection, ProxySettings, Release, ReleasePolicy, ReleaseTarget,
+    AccessRequest, AssignmentDiff, BackupRecord, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions,
+    Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, Release, ReleasePolicy, ReleaseTarget,
     Resources, Rollback, Route, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode,
     ServiceRoutes, ServiceSpec, Task, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
@@ -96,7 +96,7 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
             // An older leader would treat every client as an administrator.
             _ => V10,
         },
-        Request::ListProtections { .. } | Request::Protect { .. } => V9,
+        Request::ListBackupRecords { .. } | Request::RequestBackupAction { .. } => V9,
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
         Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(tables, &spec.labels)),
         // An older leader would store the label, and start the node's tasks elsewhere without their data.
@@ -203,7 +203,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Move { object, .. } if object.confinement.is_some() => V12,
         Write::VolumeRecord { .. } => V6,
         Write::Certificate { .. } => V8,
-        Write::Protection { object, .. } => for_protection(object),
+        Write::BackupRecord { object, .. } => for_backup_record(object),
         Write::StackRevision { object, .. } => for_policy(&object.policy),
         Write::RevisionEntry { object, .. } if object.hooks.iter().any(|step| step.fresh_volumes) => V17,
         Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => V13,
@@ -232,7 +232,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             ObjectKey::ProblemRecord(_) | ObjectKey::AlertChannel(_) | ObjectKey::Silence(_) => V14,
             ObjectKey::FloatingAddress(_) => FormatVersion::V15,
             ObjectKey::Certificate(_) => V8,
-            ObjectKey::Protection(_) => V9,
+            ObjectKey::BackupRecord(_) => V9,
             ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,
             ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
         },
@@ -243,7 +243,7 @@ fn for_policy(policy: &ReleasePolicy) -> FormatVersion {
     newest(&[(policy.is_compose, V17), (policy.keeps_failed, V13), (policy.keeps_secrets, V12)]).max(V7)
 }
 
-fn for_protection(object: &Protection) -> FormatVersion {
+fn for_backup_record(object: &BackupRecord) -> FormatVersion {
     let standby = object.standby.iter().map(|standby| &standby.point);
     let has_identities = standby.chain(&object.backup).any(|point| !point.identities.is_empty());
     let is_scheduled = |work: &DataWork| matches!(work, DataWork::Backup { is_scheduled: true, .. });

@@ -9,13 +9,13 @@ use shoal_proto::model::{
 };
 
 use super::alerts::Alerts;
+use super::backup_records::BackupRecords;
 use super::cow_map::CowMap;
 use super::homes::Homes;
 use super::index::{Addresses, TaskIndex};
 use super::moves::Moves;
 use super::networks::Networks;
 use super::nodes::Nodes;
-use super::protections::Protections;
 use super::revisions::Revisions;
 use super::routes::Routes;
 use super::secrets::SecretsAndConfigs;
@@ -38,7 +38,7 @@ pub struct Tables {
     pub(super) floating_addresses: CowMap<FloatingAddressId, Arc<FloatingAddress>>,
     pub(super) homes: Homes,
     pub(super) moves: Moves,
-    pub(super) protections: Protections,
+    pub(super) backup_records: BackupRecords,
     pub(super) users: Users,
     pub(super) revisions: Revisions,
     pub(super) routes: Routes,

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Home, NodeId, Protection, Service, ServiceMode, ServiceSpec, Task, UpdateOrder, VolumeFault, VolumeRecord,
+    BackupRecord, Home, NodeId, Service, ServiceMode, ServiceSpec, Task, UpdateOrder, VolumeFault, VolumeRecord,
     WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::human::counted;
 
+use super::backed_up::{BackedUpSlot, backup_records_of, has_path};
 use super::groups::{self, Group};
-use super::protected::{ProtectedSlot, has_path, protections_of};
 use super::records::{self, host_name, user_name};
 use super::waiting::{chosen_setting, wait_policy};
 use crate::limits::LOSSES_MAX;
@@ -176,7 +176,7 @@ pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String
             continue;
         }
         let mut copies = Vec::new();
-        for record in protections_of(tables, &spec.name, 1) {
+        for record in backup_records_of(tables, &spec.name, 1) {
             copies.extend(record.standby.iter().filter(|it| !nodes.contains(&it.copy.node)).map(|it| &it.point));
             copies.extend(&record.backup);
         }
@@ -191,7 +191,7 @@ pub(crate) fn path_list(tables: &Tables, nodes: &BTreeSet<NodeId>) -> Vec<String
 /// Says how a task whose node is lost can start with a copy of its data.
 pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
     let restore =
-        protections_of(tables, &task.service_name, task.slot).iter().find_map(|record| restore_remedy(record));
+        backup_records_of(tables, &task.service_name, task.slot).iter().find_map(|record| restore_remedy(record));
     let remedies = join([standby_remedy(tables, task), restore]);
     if remedies.is_empty() { None } else { Some(remedies) }
 }
@@ -203,21 +203,22 @@ pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<St
 
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.
 pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
-    let protection =
-        protections_of(tables, &task.service_name, task.slot).into_iter().find(|record| record.standby.is_some())?;
-    let point = &protection.standby.as_ref()?.point;
-    let is_relevant = ProtectedSlot::new(tables, protection).trees().iter().any(|tree| point.trees.contains(tree));
+    let backup_record =
+        backup_records_of(tables, &task.service_name, task.slot).into_iter().find(|record| record.standby.is_some())?;
+    let point = &backup_record.standby.as_ref()?.point;
+    let is_relevant = BackedUpSlot::new(tables, backup_record).trees().iter().any(|tree| point.trees.contains(tree));
     is_relevant.then(|| {
         format!(
             "to start it without the writes since {}: shoal service failover {}",
             utc(point.at),
-            protection.subject()
+            backup_record.subject()
         )
     })
 }
 
 /// Says how to start a slot from a backup, if it has a repository.
-pub(crate) fn restore_remedy(protection: &Protection) -> Option<String> {
-    let has_repository = protection.repository.is_some();
-    has_repository.then(|| format!("to start it from its last backup: shoal backup restore {}", protection.subject()))
+pub(crate) fn restore_remedy(backup_record: &BackupRecord) -> Option<String> {
+    let has_repository = backup_record.repository.is_some();
+    has_repository
+        .then(|| format!("to start it from its last backup: shoal backup restore {}", backup_record.subject()))
 }

@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{NodeId, VolumeRecord};
 
-use super::protected::{is_being_renamed, switch_of};
+use super::backed_up::{is_being_renamed, switch_of};
 use crate::names::node_name;
 use crate::store::Tables;
 

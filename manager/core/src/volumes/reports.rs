@@ -11,7 +11,7 @@ use shoal_proto::model::{
     Id, Meta, Node, NodeId, NodeState, VolumeRecord, VolumeRecordId, VolumeReport, VolumeStorage,
 };
 
-use super::protected::is_being_renamed;
+use super::backed_up::is_being_renamed;
 use super::records::tasks_on_copy;
 use super::{changes, identity, upgrade};
 use crate::limits::{LOCAL_VOLUME_NAME_LENGTH, VOLUME_RECORDS_MAX};

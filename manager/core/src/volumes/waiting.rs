@@ -16,7 +16,9 @@ pub(crate) fn wait_policy(tables: &Tables, service: &Service, spec: &TaskSpec) -
     // A task that started empty would replace the copies of its data with its own.
     // Without the labels, it still waits while the copies may be all that is left.
     let is_protected = is_requested(&service.spec.labels)
-        || tables.service_protections(&service.spec.name).any(|slot| slot.standby.is_some() || slot.lost_at.is_some());
+        || tables
+            .service_backup_records(&service.spec.name)
+            .any(|slot| slot.standby.is_some() || slot.lost_at.is_some());
     if is_protected && setting(&service.spec.labels) != Some(WaitForVolumes::No) {
         return WaitForVolumes::Always;
     }

@@ -8,9 +8,9 @@ use shoal_syntax::access::Right;
 
 use super::endpoint::{Endpoint, Exchange, Mode, Target};
 use super::{
-    alerts, attach, audit, backup, build, buildkit, container_create, containers, distribution, dry_run, events, exec,
-    files, http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, protection,
-    releases, secrets, services, stack_files, swarm, swarm_usage, swarm_volumes, system, tasks, usage, users,
+    alerts, attach, audit, backups, build, buildkit, container_create, containers, distribution, dry_run, events, exec,
+    files, http_routes, image_transfer, images, lifecycle, moves, networks, nodes, plugins, port_forward, releases,
+    secrets, services, stack_files, swarm, swarm_backup, swarm_usage, swarm_volumes, system, tasks, usage, users,
 };
 
 macro_rules! endpoints {
@@ -60,8 +60,8 @@ endpoints! {
     POST   "/swarm/update" Administer Swarm => swarm::update;
     GET    "/swarm/unlockkey" Administer Swarm => swarm::unlock_key, Audited;
     POST   "/swarm/unlock" Administer Swarm => swarm::unlock;
-    POST   "/shoal/swarm/backup" Administer Swarm => backup::backup;
-    POST   "/shoal/swarm/restore" Administer Swarm => backup::restore, Streamed;
+    POST   "/shoal/swarm/backup" Administer Swarm => swarm_backup::backup;
+    POST   "/shoal/swarm/restore" Administer Swarm => swarm_backup::restore, Streamed;
     GET    "/nodes" View Stacks => nodes::list, Discovery;
     GET    "/nodes/{id}" View Stacks => nodes::inspect, Discovery;
     DELETE "/nodes/{id}" Administer Swarm => nodes::remove;
@@ -135,19 +135,19 @@ endpoints! {
     GET    "/shoal/node/access-log" Administer Node => http_routes::node_log;
 
     // Backups, standby copies and moves
-    GET    "/shoal/protection" View Stacks => protection::list;
-    GET    "/shoal/services/{id}/protection" View Stacks => protection::inspect;
-    GET    "/shoal/services/{id}/backups" View Stacks => protection::backups;
-    POST   "/shoal/services/{id}/backups" Deploy Stacks => protection::back_up;
-    POST   "/shoal/services/{id}/backups/verify" Operate Stacks => protection::verify;
-    POST   "/shoal/services/{id}/backups/cancel" Deploy Stacks => protection::cancel;
-    POST   "/shoal/services/{id}/backups/restore" Deploy Stacks => protection::restore;
-    POST   "/shoal/services/{id}/failover" Deploy Stacks => protection::failover;
-    GET    "/shoal/swarm/protection" Administer Swarm => protection::inspect;
-    GET    "/shoal/swarm/backups" Administer Swarm => protection::backups;
-    POST   "/shoal/swarm/backups" Administer Swarm => protection::back_up;
-    POST   "/shoal/swarm/backups/verify" Administer Swarm => protection::verify;
-    POST   "/shoal/swarm/backups/cancel" Administer Swarm => protection::cancel;
+    GET    "/shoal/protection" View Stacks => backups::list;
+    GET    "/shoal/services/{id}/protection" View Stacks => backups::inspect;
+    GET    "/shoal/services/{id}/backups" View Stacks => backups::backups;
+    POST   "/shoal/services/{id}/backups" Deploy Stacks => backups::back_up;
+    POST   "/shoal/services/{id}/backups/verify" Operate Stacks => backups::verify;
+    POST   "/shoal/services/{id}/backups/cancel" Deploy Stacks => backups::cancel;
+    POST   "/shoal/services/{id}/backups/restore" Deploy Stacks => backups::restore;
+    POST   "/shoal/services/{id}/failover" Deploy Stacks => backups::failover;
+    GET    "/shoal/swarm/protection" Administer Swarm => backups::inspect;
+    GET    "/shoal/swarm/backups" Administer Swarm => backups::backups;
+    POST   "/shoal/swarm/backups" Administer Swarm => backups::back_up;
+    POST   "/shoal/swarm/backups/verify" Administer Swarm => backups::verify;
+    POST   "/shoal/swarm/backups/cancel" Administer Swarm => backups::cancel;
     POST   "/shoal/containers/{id}/move" Administer Swarm => moves::move_container;
     POST   "/shoal/services/{id}/move" Deploy Stacks => moves::move_task;
     POST   "/shoal/nodes/{id}/move-volumes" Administer Swarm => moves::drain;

@@ -9,6 +9,7 @@ mod access;
 mod alert;
 mod auth;
 mod backup;
+mod backups;
 mod base64_bytes;
 mod container;
 mod container_config;
@@ -37,7 +38,6 @@ mod plugin;
 mod port;
 mod problem;
 mod progress;
-mod protection;
 mod release;
 mod resources;
 mod route;
@@ -59,6 +59,7 @@ pub use access::{AuditEntry, AuditLog, AuditResult, LoginRequest, User, UserCred
 pub use alert::{Channel, ChannelRequest, Silence};
 pub use auth::{AuthConfig, AuthStatus};
 pub use backup::{BackupRequest, BackupSummary, RestoreQuery};
+pub use backups::{BackupStatus, EndedActivity, RecoveryPoint, RunningActivity, StoredBackup};
 pub use base64_bytes::Base64Bytes;
 pub use container::{
     ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, GraphDriver,
@@ -109,7 +110,6 @@ pub use plugin::{
 pub use port::{PortConfig, PortProtocol, PublishMode};
 pub use problem::{Problem, ProblemList, ProblemSubject, SwarmSummary};
 pub use progress::{ErrorDetail, ErrorResponse, IdResponse, ProgressDetail, ProgressMessage, UpperIdResponse};
-pub use protection::{EndedActivity, Protection, RecoveryPoint, RunningActivity, StoredBackup};
 pub use release::{
     FieldChange, Home, OneOffSpec, ReleaseFailure, ReleaseOptions, ReleaseRequest, ReleaseService, Revision,
     RevisionService, RevisionState, RollbackRequest,

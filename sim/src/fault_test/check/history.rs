@@ -129,7 +129,7 @@ impl History {
             Change::FloatingAddress(difference) => difference.after.as_deref().map(digest),
             Change::User(difference) => difference.after.as_deref().map(digest),
             Change::StackPolicy(difference) => difference.after.as_deref().map(digest),
-            Change::Protection(difference) => difference.after.as_deref().map(digest),
+            Change::BackupRecord(difference) => difference.after.as_deref().map(digest),
             Change::Certificate(difference) => difference.after.as_deref().map(digest),
             Change::VolumeRecord(difference) => difference.after.as_deref().map(digest),
             Change::Service(difference) => difference.after.as_deref().map(digest),

@@ -34,7 +34,7 @@ fn a_group_moves_is_restored_and_fails_over_with_all_its_data() {
 
     let labels = format!("--label-add shoal.backup.to={}/repository", swarm.directory().display());
     swarm.cli_ok(&format!("service update -d {labels} --label-add shoal.backup.secret=keys db"));
-    manager.wait_protection("db.1", |slot| slot["Last"]["check"].is_object());
+    manager.wait_backup_status("db.1", |slot| slot["Last"]["check"].is_object());
     assert_has(manager.shoal_line("backup create web").ok(), "db.1: created backup");
     swarm.exec_in_task("web", 0, "rm /own/rows /shared/rows").ok();
 
@@ -49,7 +49,7 @@ fn a_group_moves_is_restored_and_fails_over_with_all_its_data() {
 
     assert_has(&manager.shoal_line("service move db host2").expect_failure(), "shoal service failover web");
     swarm.cli_ok("service update -d --label-add shoal.standby=1m web");
-    manager.wait_protection("web.1", |slot| slot["Standby"].is_object());
+    manager.wait_backup_status("web.1", |slot| slot["Standby"].is_object());
     assert_has(manager.shoal_line("service failover web").ok(), "failed over to host2 with all writes");
     expect_on(1);
     assert_eq!(swarm.exec_in_task("web", 1, "cat /files/file").ok(), "kept");

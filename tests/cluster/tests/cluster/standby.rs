@@ -79,8 +79,9 @@ fn no_failover_loses_more_than_it_reports() {
         if cuts_standby {
             swarm.hosts[standby].power_on();
         }
-        let slot = swarm.hosts[0]
-            .wait_protection("db.1", |slot| index(&slot["Node"]) == standby && slot["Running"]["failover"].is_null());
+        let slot = swarm.hosts[0].wait_backup_status("db.1", |slot| {
+            index(&slot["Node"]) == standby && slot["Running"]["failover"].is_null()
+        });
         let (_, since) =
             slot["Last"]["failover"]["Message"].as_str().unwrap().split_once("without the writes since ").unwrap();
         swarm.wait_running(0, "db", 1, &[home]);
@@ -115,7 +116,7 @@ fn a_failover_minds_other_writers_and_brings_back_a_removed_volume() {
     swarm.cli_ok("service scale -d db=0");
     wait_until_eq("the containers are gone", TIMEOUT, &0, || swarm.cli(home, &["ps", "-aq"]).ok().len());
     swarm.cli(home, &["volume", "rm", "extra"]).ok();
-    manager.wait_protection("db.1", |slot| slot["Problems"].to_string().contains("no longer has volume extra"));
+    manager.wait_backup_status("db.1", |slot| slot["Problems"].to_string().contains("no longer has volume extra"));
     swarm.cli_ok("service scale -d db=1");
     wait_until_eq("the task waits", TIMEOUT, &true, || {
         swarm.cli_ok("service ps --no-trunc db").contains("only its standby copy")
@@ -147,7 +148,7 @@ fn planned_switches_lose_nothing_and_an_unplanned_one_asks_first() {
     assert_eq!(swarm.cli_ok("service ps -q db").lines().count(), 1, "snapshots must not fail the health check");
     manager.shoal_line(&format!("service move db host{}", standby + 1)).ok();
     assert!(received(&swarm) - before < 2_000_000, "the restart and the move must send only changes");
-    manager.wait_protection("db.1", |slot| slot["Standby"].is_object() && index(&slot["StandbyNode"]) == home);
+    manager.wait_backup_status("db.1", |slot| slot["Standby"].is_object() && index(&slot["StandbyNode"]) == home);
     assert_has(manager.shoal_line("service failover db").ok(), "with all writes");
     manager.wait_fresh_standby("db.1");
     check_writes(&swarm, home, None, &mut BTreeSet::new());
@@ -158,7 +159,7 @@ fn planned_switches_lose_nothing_and_an_unplanned_one_asks_first() {
     fs::create_dir_all(swarm.hosts[home].data_root().join("volumes/data/_data")).unwrap();
     swarm.hosts[home].power_on();
     let manager = &swarm.hosts[0];
-    manager.wait_protection("db.1", |slot| slot["DataMissing"] == true);
+    manager.wait_backup_status("db.1", |slot| slot["DataMissing"] == true);
     assert_eq!(swarm.cli(home, &["ps", "-q"]).ok(), "");
     swarm.hosts[home].partition();
     swarm.hosts[home].power_off();

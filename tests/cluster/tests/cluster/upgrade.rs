@@ -39,7 +39,7 @@ fn a_swarm_of_an_old_release_is_upgraded_without_interruption() {
     let old_version = format_version(&swarm.hosts[0]);
     let has_copies = old_version >= FIRST_VERSION_WITH_COPIES;
     if has_copies {
-        protect_a_volume(&swarm, &shell);
+        back_up_a_volume(&swarm, &shell);
     }
     let before = running(&swarm);
     let published = swarm.hosts.iter().map(|host| host.port(8080)).chain([swarm.hosts[0].port(8081)]);
@@ -105,7 +105,7 @@ fn leave_a_volume(swarm: &Swarm, shell: &str) {
     swarm.hosts[0].docker(&["run", "--rm", "-v", "rows:/data", shell, "sh", "-c", "echo rows > /data/file"]).ok();
 }
 
-fn protect_a_volume(swarm: &Swarm, shell: &str) {
+fn back_up_a_volume(swarm: &Swarm, shell: &str) {
     let manager = &swarm.hosts[0];
     manager.create_secret("keys", "RESTIC_PASSWORD=password");
     let to = format!("shoal.backup.to={}/repository", swarm.directory().display());

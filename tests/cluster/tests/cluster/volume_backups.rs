@@ -108,9 +108,10 @@ fn no_good_backup_is_given_up() {
     swarm.exec_in_task("app", 1, "head -c 2000000 /dev/urandom > /data/rows").ok();
     assert_has(&manager.shoal_line("backup status").err, "no backup is scheduled");
     schedule("* * * * *");
-    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("snapshots leave out /data/inner"));
+    manager
+        .wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("snapshots leave out /data/inner"));
     schedule("manual");
-    manager.wait_protection("app.1", |slot| slot["Running"]["backup"].is_null());
+    manager.wait_backup_status("app.1", |slot| slot["Running"]["backup"].is_null());
     add_old_backups(&swarm);
     assert_has(&manager.shoal_line("backup create app").err, "snapshots leave out /data/inner");
     schedule("* * * * *");
@@ -131,7 +132,7 @@ fn no_good_backup_is_given_up() {
     run_ok("umount", &[&data]);
     assert_eq!(swarm.exec_in_task("app", 1, "stat -c %s /data/rows; rm /data/rows").ok(), "2000000");
 
-    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("shrunk to half"));
+    manager.wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("shrunk to half"));
     assert_has(&update("--label-rm shoal.backup.schedule").err, "ends its scheduled backups");
     let kinds = manager.shoal_line("backup ls --format {{.Kind}} app");
     let mut kinds: Vec<&str> = kinds.ok().lines().collect();
@@ -156,7 +157,7 @@ fn a_directory_that_has_lost_its_mount_begins_no_series() {
     assert_has(&manager.shoal_line("backup create app").err, "a restore would be refused");
     run_ok("umount", &["--lazy", &disk]);
     swarm.cli(0, &["service", "update", "-d", "--label-add", "shoal.backup.schedule=* * * * *", "app"]).ok();
-    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("its disk is not mounted"));
+    manager.wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("its disk is not mounted"));
     assert_eq!(manager.shoal_line("backup ls -q app").ok().lines().count(), 1);
 }
 
@@ -204,7 +205,7 @@ fn failures_are_explained_and_damage_nothing() {
     fs::rename(&away, &repository).unwrap();
     manager.create_secret("wrong", "RESTIC_PASSWORD=other");
     label("shoal.backup.secret=wrong");
-    manager.wait_protection("app.1", |slot| slot["Problems"].to_string().contains("wrong password"));
+    manager.wait_backup_status("app.1", |slot| slot["Problems"].to_string().contains("wrong password"));
     assert_has(
         &manager.shoal_line("explain app").out,
         "app.1: backups are not possible: node host2: restic: wrong password",

@@ -60,8 +60,8 @@ fn backups(host: &Host, kind: &str) -> Vec<String> {
 }
 
 fn wait_for_backup(host: &Host) {
-    let before = host.wait_protection("shop_db.1", |_| true)["Backup"]["Time"].clone();
-    host.wait_protection("shop_db.1", |slot| {
+    let before = host.wait_backup_status("shop_db.1", |_| true)["Backup"]["Time"].clone();
+    host.wait_backup_status("shop_db.1", |slot| {
         slot["Backup"]["Time"] != before && slot["Last"]["backup"]["Failed"] == false
     });
 }
@@ -90,10 +90,10 @@ fn lose_the_disk(swarm: &Swarm, disk: &str, data: &str) {
     let manager = &swarm.hosts[0];
     run_ok("umount", &["--lazy", data]);
     manager.shoal_line("service update -d --force shop_db").ok();
-    manager.wait_protection("shop_db.1", |slot| slot["DataMissing"] == true);
+    manager.wait_backup_status("shop_db.1", |slot| slot["DataMissing"] == true);
     let before = backups(manager, "scheduled");
     // This includes a scheduled backup.
-    manager.wait_protection("shop_db.1", |slot| slot["Last"]["backup"]["Failed"] == true);
+    manager.wait_backup_status("shop_db.1", |slot| slot["Last"]["backup"]["Failed"] == true);
     assert_has(&manager.shoal_line("explain shop_db").out, &["its disk is not mounted", "shoal service failover"]);
     assert_eq!((fs::read_dir(data).unwrap().count(), backups(manager, "scheduled")), (0, before));
     run_ok("mount", &["--bind", disk, data]);

@@ -139,7 +139,7 @@ impl Workload {
         self.release(round, Outcome::Succeeds).ok();
         self.use_commands(round);
         self.kill_task(round % 3);
-        let slot = self.swarm.hosts[0].wait_protection("soak_db.1", |_| true);
+        let slot = self.swarm.hosts[0].wait_backup_status("soak_db.1", |_| true);
         self.backups.extend(slot["Backup"]["Time"].as_str().map(str::to_owned));
         self.standby_copies.extend(slot["Standby"]["Time"].as_str().map(str::to_owned));
         self.rounds_with_restarted_leader += usize::from(self.swarm.leader(0) == RESTARTED);
@@ -204,7 +204,7 @@ impl Workload {
         assert!(copies >= rounds / 2, "too few standby copies");
         assert!(led * 10 >= rounds * 9, "the daemon that restarts led too often");
         if minutes > 6 {
-            self.swarm.hosts[0].wait_protection("swarm", |state| state["Backup"].is_object());
+            self.swarm.hosts[0].wait_backup_status("swarm", |state| state["Backup"].is_object());
         }
     }
 }

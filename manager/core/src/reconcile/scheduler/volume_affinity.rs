@@ -27,9 +27,9 @@ use crate::predicates::{
 use crate::store::mounts::{data_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
 use crate::volumes::advice::{self, give_up_home};
+use crate::volumes::backed_up::{home_of_binds, lacks_volume, switch_of, wants_standby};
 use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{self, Group, earlier_home, required_home};
-use crate::volumes::protected::{home_of_binds, lacks_volume, switch_of, wants_standby};
 use crate::volumes::records::{self, Records};
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;

@@ -128,7 +128,7 @@ checked_fields! {
     }
     Issued { public, private, not_after }
     AcmeOrder { url, key }
-    Protection {
+    BackupRecord {
         id, meta, service, slot, home, standby, lost_at, next_standby, repository, backup, scheduled_until, switch, jobs, outcomes
     }
     User { id, meta, name, rights, serial, expires, oidc }

@@ -3,6 +3,7 @@
 
 mod access;
 mod alerts;
+mod backups;
 mod build;
 mod buildkit;
 mod containers;
@@ -12,7 +13,6 @@ mod images;
 mod lifecycle;
 mod moves;
 mod plugins;
-mod protection;
 mod releases;
 mod remote;
 mod secrets;
@@ -93,7 +93,7 @@ impl Fake {
             moves: self.clone(),
             networks: self.clone(),
             plugins: self.clone(),
-            protection: self.clone(),
+            backups: self.clone(),
             releases: self.clone(),
             remote: self.clone(),
             secrets: self.clone(),

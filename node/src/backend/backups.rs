@@ -1,12 +1,12 @@
 //! API backend for backups and standby copies. It also gives the worker this manager's state to back up.
 
 use futures_util::FutureExt;
-use shoal_api::types::{Protection, StoredBackup};
-use shoal_api::{ApiError, ProtectionAction, ProtectionBackend};
+use shoal_api::types::{BackupStatus, StoredBackup};
+use shoal_api::{ApiError, BackupAction, BackupBackend};
 use shoal_boxed_async::boxed_async;
 use shoal_manager::{ManagerHandle, backup, backups};
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{ControlRequest, ProtectionRequest, Timestamp};
+use shoal_proto::model::{self, ControlRequest, Timestamp};
 use shoal_spawn::spawn_blocking;
 use shoal_worker::{BackupEntry, WorkerHandle, list_backups_on};
 
@@ -16,12 +16,12 @@ use crate::convert;
 use crate::swarm::now;
 
 /// Lists backups and standby copies, and passes requests for them to the leader.
-pub(super) struct Protections {
+pub(super) struct Backups {
     nodes: NodeQueries,
     worker: WorkerHandle,
 }
 
-impl Protections {
+impl Backups {
     pub(super) fn new(nodes: NodeQueries, worker: WorkerHandle) -> Self {
         // A handle would keep the swarm actor alive, which owns the worker.
         let view = nodes.swarm.watch();
@@ -41,22 +41,22 @@ async fn export_state(manager: Option<ManagerHandle>) -> Result<(String, Vec<u8>
 }
 
 #[boxed_async]
-impl ProtectionBackend for Protections {
-    async fn protections(&self, subject: Option<&str>) -> Result<Vec<Protection>, ApiError> {
+impl BackupBackend for Backups {
+    async fn backup_statuses(&self, subject: Option<&str>) -> Result<Vec<BackupStatus>, ApiError> {
         let control = self.nodes.swarm.control()?;
         // The leader may be too old for the request.
         if subject.is_none() && control.cluster().await?.format_version < FormatVersion::V9 {
             return Ok(Vec::new());
         }
         let views =
-            control.protections(ControlRequest::ListProtections { reference: subject.map(str::to_owned) }).await?;
-        Ok(views.into_iter().map(convert::protection).collect())
+            control.backup_records(ControlRequest::ListBackupRecords { reference: subject.map(str::to_owned) }).await?;
+        Ok(views.into_iter().map(convert::backup_status).collect())
     }
 
     async fn stored_backups(&self, subject: &str) -> Result<Vec<StoredBackup>, ApiError> {
         let control = self.nodes.swarm.control()?;
         let views =
-            control.protections(ControlRequest::ListProtections { reference: Some(subject.to_owned()) }).await?;
+            control.backup_records(ControlRequest::ListBackupRecords { reference: Some(subject.to_owned()) }).await?;
         let Some(view) = views.iter().max_by_key(|view| view.is_home_up) else { return Ok(Vec::new()) };
         let tables = control.tables().await?;
         let repository = backups::repository(&tables, &view.object).map_err(ApiError::invalid_parameter)?;
@@ -79,23 +79,23 @@ impl ProtectionBackend for Protections {
         Ok(listed.map_err(ApiError::conflict)?.into_iter().map(stored).collect())
     }
 
-    async fn protect(&self, subject: &str, action: ProtectionAction) -> Result<Vec<Protection>, ApiError> {
+    async fn request(&self, subject: &str, action: BackupAction) -> Result<Vec<BackupStatus>, ApiError> {
         let request = match action {
-            ProtectionAction::Backup => ProtectionRequest::Backup,
-            ProtectionAction::Verify => ProtectionRequest::Verify,
-            ProtectionAction::Cancel => ProtectionRequest::Cancel,
-            ProtectionAction::Failover { is_forced } => ProtectionRequest::Failover { is_forced },
-            ProtectionAction::Restore { at, node } => {
+            BackupAction::Backup => model::BackupAction::Backup,
+            BackupAction::Verify => model::BackupAction::Verify,
+            BackupAction::Cancel => model::BackupAction::Cancel,
+            BackupAction::Failover { is_forced } => model::BackupAction::Failover { is_forced },
+            BackupAction::Restore { at, node } => {
                 let at = at.map(|at| Timestamp(at.0.unix_timestamp().saturating_mul(1_000_000_000)));
-                ProtectionRequest::Restore { at, node }
+                model::BackupAction::Restore { at, node }
             }
         };
         let views = self
             .nodes
             .swarm
             .control()?
-            .protections(ControlRequest::Protect { reference: subject.to_owned(), request })
+            .backup_records(ControlRequest::RequestBackupAction { reference: subject.to_owned(), request })
             .await?;
-        Ok(views.into_iter().map(convert::protection).collect())
+        Ok(views.into_iter().map(convert::backup_status).collect())
     }
 }

@@ -2,62 +2,62 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{DataJob, Id, NodeId, Protection, ProtectionId};
+use shoal_proto::model::{BackupRecord, BackupRecordId, DataJob, Id, NodeId};
 
 use super::cow_map::CowMap;
 use super::{Tables, fold_case};
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Protections {
-    by_id: CowMap<ProtectionId, Arc<Protection>>,
-    by_slot: CowMap<(String, u64), Arc<Protection>>,
-    by_node: CowMap<(NodeId, ProtectionId), Arc<Protection>>,
+pub(super) struct BackupRecords {
+    by_id: CowMap<BackupRecordId, Arc<BackupRecord>>,
+    by_slot: CowMap<(String, u64), Arc<BackupRecord>>,
+    by_node: CowMap<(NodeId, BackupRecordId), Arc<BackupRecord>>,
 }
 
 impl Tables {
     #[must_use]
-    pub fn protection(&self, id: ProtectionId) -> Option<&Arc<Protection>> {
-        self.protections.by_id.get(&id)
+    pub fn backup_record(&self, id: BackupRecordId) -> Option<&Arc<BackupRecord>> {
+        self.backup_records.by_id.get(&id)
     }
 
     /// Returns all records, sorted by service and slot.
-    pub fn protections(&self) -> impl Iterator<Item = &Arc<Protection>> {
-        self.protections.by_slot.values()
+    pub fn backup_records(&self) -> impl Iterator<Item = &Arc<BackupRecord>> {
+        self.backup_records.by_slot.values()
     }
 
     #[must_use]
-    pub fn protection_of(&self, service: &str, slot: u64) -> Option<&Arc<Protection>> {
+    pub fn backup_record_of(&self, service: &str, slot: u64) -> Option<&Arc<BackupRecord>> {
         // This is called for every task, and most swarms have no record.
-        if self.protections.by_id.len() == 0 {
+        if self.backup_records.by_id.len() == 0 {
             return None;
         }
-        self.protections.by_slot.get(&(fold_case(service), slot))
+        self.backup_records.by_slot.get(&(fold_case(service), slot))
     }
 
-    pub(crate) fn service_protections<'a>(
+    pub(crate) fn service_backup_records<'a>(
         &'a self,
         service: &str,
-    ) -> impl Iterator<Item = &'a Arc<Protection>> + use<'a> {
+    ) -> impl Iterator<Item = &'a Arc<BackupRecord>> + use<'a> {
         let name = fold_case(service);
-        let from = self.protections.by_slot.iter_from((name.clone(), 0));
+        let from = self.backup_records.by_slot.iter_from((name.clone(), 0));
         from.take_while(move |(key, _)| key.0 == name).map(|(_, object)| object)
     }
 
     /// Returns the jobs in which the node takes part, queued ones too.
-    pub(crate) fn node_data_jobs(&self, node: NodeId) -> impl Iterator<Item = (&Protection, &DataJob)> {
-        let from = self.protections.by_node.iter_from((node, ProtectionId::from_random(0)));
+    pub(crate) fn node_data_jobs(&self, node: NodeId) -> impl Iterator<Item = (&BackupRecord, &DataJob)> {
+        let from = self.backup_records.by_node.iter_from((node, BackupRecordId::from_random(0)));
         let objects = from.take_while(move |(key, _)| key.0 == node).map(|(_, object)| &**object);
         let jobs = objects.flat_map(|object| object.jobs.iter().map(move |job| (object, job)));
         jobs.filter(move |(_, job)| job.nodes().any(|its| its == node))
     }
 
     /// Sets or removes a record and returns the previous value.
-    pub(super) fn set_protection(
+    pub(super) fn set_backup_record(
         &mut self,
-        id: ProtectionId,
-        object: Option<Arc<Protection>>,
-    ) -> Option<Arc<Protection>> {
-        let Protections { by_id, by_slot, by_node } = &mut self.protections;
+        id: BackupRecordId,
+        object: Option<Arc<BackupRecord>>,
+    ) -> Option<Arc<BackupRecord>> {
+        let BackupRecords { by_id, by_slot, by_node } = &mut self.backup_records;
         let before = by_id.remove(&id);
         if let Some(before) = &before {
             by_slot.remove(&(fold_case(&before.service), before.slot));

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::{ApiError, ProtectionAction};
+use crate::{ApiError, BackupAction};
 
 /// Returns the service in the path, or an empty name on the endpoints for the swarm's state.
 fn subject(call: &Call) -> Result<&str, ApiError> {
@@ -16,15 +16,15 @@ fn subject(call: &Call) -> Result<&str, ApiError> {
 }
 
 pub(super) async fn list(app: &App, _: &Call) -> HandlerResult {
-    response::json(&app.backend.protection.protections(None).await?)
+    response::json(&app.backend.backups.backup_statuses(None).await?)
 }
 
 pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.protection.protections(Some(subject(call)?)).await?)
+    response::json(&app.backend.backups.backup_statuses(Some(subject(call)?)).await?)
 }
 
 pub(super) async fn backups(app: &App, call: &Call) -> HandlerResult {
-    response::json(&app.backend.protection.stored_backups(subject(call)?).await?)
+    response::json(&app.backend.backups.stored_backups(subject(call)?).await?)
 }
 
 pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
@@ -38,25 +38,25 @@ pub(super) async fn restore(app: &App, call: &Call) -> HandlerResult {
             params.text("at")
         )));
     }
-    act(app, call, ProtectionAction::Restore { at, node }).await
+    act(app, call, BackupAction::Restore { at, node }).await
 }
 
 pub(super) async fn failover(app: &App, call: &Call) -> HandlerResult {
-    act(app, call, ProtectionAction::Failover { is_forced: call.params.flag("force") }).await
+    act(app, call, BackupAction::Failover { is_forced: call.params.flag("force") }).await
 }
 
 pub(super) async fn back_up(app: &App, call: &Call) -> HandlerResult {
-    act(app, call, ProtectionAction::Backup).await
+    act(app, call, BackupAction::Backup).await
 }
 
 pub(super) async fn verify(app: &App, call: &Call) -> HandlerResult {
-    act(app, call, ProtectionAction::Verify).await
+    act(app, call, BackupAction::Verify).await
 }
 
 pub(super) async fn cancel(app: &App, call: &Call) -> HandlerResult {
-    act(app, call, ProtectionAction::Cancel).await
+    act(app, call, BackupAction::Cancel).await
 }
 
-async fn act(app: &App, call: &Call, action: ProtectionAction) -> HandlerResult {
-    response::json_with(StatusCode::ACCEPTED, &app.backend.protection.protect(subject(call)?, action).await?)
+async fn act(app: &App, call: &Call, action: BackupAction) -> HandlerResult {
+    response::json_with(StatusCode::ACCEPTED, &app.backend.backups.request(subject(call)?, action).await?)
 }

@@ -1,13 +1,13 @@
 //! Converts the records of backups and standby copies to their API form.
 
 use shoal_api::types;
-use shoal_proto::model::{ActivityOutcome, ActivityView, MoveProgress, ProtectionView, RecoveryPoint};
+use shoal_proto::model::{ActivityOutcome, ActivityView, BackupView, MoveProgress, RecoveryPoint};
 
 use super::timestamp;
 
 #[must_use]
-pub fn protection(view: ProtectionView) -> types::Protection {
-    let ProtectionView {
+pub fn backup_status(view: BackupView) -> types::BackupStatus {
+    let BackupView {
         object,
         now,
         home_name,
@@ -23,7 +23,7 @@ pub fn protection(view: ProtectionView) -> types::Protection {
         age_seconds: now.since(point.at).as_secs_f64().ceil() as u64,
         contents: point.trees.iter().map(|tree| tree.name().to_owned()).collect(),
     };
-    types::Protection {
+    types::BackupStatus {
         subject: object.subject(),
         service: object.service,
         node: home_name,

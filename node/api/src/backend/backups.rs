@@ -3,10 +3,10 @@
 use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
-use crate::types::{Protection, StoredBackup, Timestamp};
+use crate::types::{BackupStatus, StoredBackup, Timestamp};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ProtectionAction {
+pub enum BackupAction {
     Backup,
     Verify,
     Cancel,
@@ -16,11 +16,11 @@ pub enum ProtectionAction {
 
 /// A subject is a service or `SERVICE.SLOT`. The empty one is the swarm's state.
 #[boxed_async]
-pub trait ProtectionBackend: Send + Sync {
+pub trait BackupBackend: Send + Sync {
     /// Without a subject, it lists all.
-    async fn protections(&self, subject: Option<&str>) -> Result<Vec<Protection>, ApiError>;
+    async fn backup_statuses(&self, subject: Option<&str>) -> Result<Vec<BackupStatus>, ApiError>;
     /// Reads the repository. Oldest first.
     async fn stored_backups(&self, subject: &str) -> Result<Vec<StoredBackup>, ApiError>;
     /// Returns as soon as the managers have stored the request.
-    async fn protect(&self, subject: &str, action: ProtectionAction) -> Result<Vec<Protection>, ApiError>;
+    async fn request(&self, subject: &str, action: BackupAction) -> Result<Vec<BackupStatus>, ApiError>;
 }

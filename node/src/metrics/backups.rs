@@ -15,7 +15,7 @@ const PROBLEM: Family =
     Family::new("shoal_data_copy_problem", "Whether a backup or a standby copy is late or has failed.");
 
 #[derive(Debug, Clone)]
-pub(super) struct ProtectionSeries(Vec<Sample>);
+pub(super) struct BackupSeries(Vec<Sample>);
 
 #[derive(Debug, Clone)]
 struct Sample {
@@ -25,10 +25,10 @@ struct Sample {
     has_problem: bool,
 }
 
-impl ProtectionSeries {
+impl BackupSeries {
     pub(super) fn new(tables: &Tables, now: Timestamp) -> Self {
         let mut samples = Vec::new();
-        for object in tables.protections() {
+        for object in tables.backup_records() {
             let problems = backups::problems(tables, object, now);
             let standby = object.standby.as_ref().map(|standby| &standby.point);
             for (kind, point) in [(Activity::Backup, object.backup.as_ref()), (Activity::Standby, standby)] {
@@ -47,7 +47,7 @@ impl ProtectionSeries {
     }
 }
 
-impl Collector for ProtectionSeries {
+impl Collector for BackupSeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let labelled =
             || self.0.iter().map(|sample| ([("subject", sample.subject.as_str()), ("kind", &sample.kind)], sample));

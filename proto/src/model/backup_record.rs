@@ -6,15 +6,15 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DataIdentities, DataJob, DataJobSuccess, Meta, MoveProgress, NodeId, ProtectionId, Reference, SecretOrConfigId,
+    BackupRecordId, DataIdentities, DataJob, DataJobSuccess, Meta, MoveProgress, NodeId, Reference, SecretOrConfigId,
     StagedCopy, Timestamp, Tree,
 };
 
 /// The backups, the standby copy and the data jobs of one slot, or the backups of the swarm's own state. Like a volume
 /// record, it names its service and may outlive it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Protection {
-    pub id: ProtectionId,
+pub struct BackupRecord {
+    pub id: BackupRecordId,
     pub meta: Meta,
     /// The service's name. It is empty for the swarm's own state.
     pub service: String,
@@ -42,7 +42,7 @@ pub struct Protection {
     pub outcomes: BTreeMap<Activity, ActivityOutcome>,
 }
 
-impl Protection {
+impl BackupRecord {
     /// The subject of the backups of the swarm's own state. The name of a slot always has a dot.
     pub const SWARM: &str = "swarm";
 
@@ -180,7 +180,7 @@ pub struct ActivityOutcome {
 
 /// The work on a slot's data that a user can ask for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ProtectionRequest {
+pub enum BackupAction {
     Backup,
     Verify,
     Restore {
@@ -196,8 +196,8 @@ pub enum ProtectionRequest {
 
 /// A record, with what follows from the rest of the swarm's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProtectionView {
-    pub object: Protection,
+pub struct BackupView {
+    pub object: BackupRecord,
     /// The leader's time, from which ages follow.
     pub now: Timestamp,
     pub home_name: String,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    CONFINED, Labels, Node, NodeDescription, NodeId, NodeState, Protection, Service, ServiceSpec, Switch, Task,
+    BackupRecord, CONFINED, Labels, Node, NodeDescription, NodeId, NodeState, Service, ServiceSpec, Switch, Task,
     TaskState, Tree, VolumeRecord, WaitForVolumes,
 };
 use shoal_syntax::label::{self, FAILOVER_AFTER, SNAPSHOT_BINDS, SNAPSHOT_MAX_FREEZE, STANDBY, STANDBY_MAX_AGE};
@@ -26,9 +26,9 @@ use crate::predicates::is_live;
 use crate::store::mounts::{local_mounts, volume_name};
 use crate::store::{Slot, Tables};
 
-/// The slot that a [`Protection`] record is about, as the store has it now. For the backups of the swarm's own state,
+/// The slot that a [`BackupRecord`] record is about, as the store has it now. For the backups of the swarm's own state,
 /// it has only labels and settings.
-pub(crate) struct ProtectedSlot<'a> {
+pub(crate) struct BackedUpSlot<'a> {
     pub(crate) tables: &'a Tables,
     /// `None` if the service has been removed.
     pub(crate) service: Option<&'a Arc<Service>>,
@@ -43,9 +43,9 @@ pub(crate) struct ProtectedSlot<'a> {
     pub(crate) tasks: Vec<&'a Arc<Task>>,
 }
 
-impl<'a> ProtectedSlot<'a> {
+impl<'a> BackedUpSlot<'a> {
     /// Looks up the slot of a record. Invalid labels count as none.
-    pub(crate) fn new(tables: &'a Tables, record: &Protection) -> Self {
+    pub(crate) fn new(tables: &'a Tables, record: &BackupRecord) -> Self {
         let service = tables.service_named(&record.service);
         let labels = if record.service.is_empty() {
             tables.cluster().map(|cluster| &cluster.spec.labels)
@@ -77,13 +77,13 @@ impl<'a> ProtectedSlot<'a> {
         let tables = self.tables;
         let members = std::mem::take(&mut self.slots.members).into_iter();
         (self.slots.members, self.foreign) =
-            members.partition(|name| tables.service_named(name).is_some_and(|member| may_protect(own, &member.spec)));
+            members.partition(|name| tables.service_named(name).is_some_and(|member| may_back_up(own, &member.spec)));
         self.slots.next.retain(|next| !self.foreign.contains(&next.service_name));
         self.tasks = member_tasks(tables, &self.slots.members, &[]);
         let makes_same_copy = |other: &ServiceSpec| {
             let keys = [STANDBY, FAILOVER_AFTER, STANDBY_MAX_AGE, SNAPSHOT_MAX_FREEZE];
             other.name < own.name
-                && may_protect(other, own)
+                && may_back_up(other, own)
                 && keys.iter().all(|key| other.labels.get(*key) == own.labels.get(*key))
         };
         let is_repeated = self.settings.command.is_none() && self.specs().any(makes_same_copy);
@@ -131,7 +131,7 @@ impl<'a> ProtectedSlot<'a> {
     }
 
     /// Returns the node that has the slot's data now. For the swarm's own state, that is a manager.
-    pub(crate) fn home(&self, record: &Protection) -> Option<NodeId> {
+    pub(crate) fn home(&self, record: &BackupRecord) -> Option<NodeId> {
         if record.service.is_empty() {
             return ready_manager(self.tables, record.home);
         }
@@ -209,7 +209,7 @@ impl<'a> ProtectedSlot<'a> {
     }
 
     /// Fails if the home lacks a volume that the standby copy has, which the next snapshot would delete.
-    pub(crate) fn check_complete(&self, record: &Protection) -> Result<(), String> {
+    pub(crate) fn check_complete(&self, record: &BackupRecord) -> Result<(), String> {
         let (Some(standby), Some(home)) = (&record.standby, self.home(record)) else { return Ok(()) };
         let present = self.trees_on(home);
         match self.trees().iter().find(|tree| standby.point.trees.contains(tree) && !present.contains(tree)) {
@@ -226,7 +226,7 @@ impl<'a> ProtectedSlot<'a> {
 
 /// Returns whether one member's labels may act on another. Those of a deployer reach only what the stack's deployers have
 /// deployed.
-pub(crate) fn may_protect(labelled: &ServiceSpec, member: &ServiceSpec) -> bool {
+pub(crate) fn may_back_up(labelled: &ServiceSpec, member: &ServiceSpec) -> bool {
     !labelled.labels.contains_key(CONFINED)
         || (member.labels.contains_key(CONFINED) && member.stack() == labelled.stack())
 }
@@ -236,7 +236,7 @@ pub(crate) fn may_protect(labelled: &ServiceSpec, member: &ServiceSpec) -> bool 
 pub(crate) fn group_lease<'a>(tables: &'a Tables, service: &str) -> Option<&'a String> {
     let group = Group::of(tables, service)?;
     let own = group.members.iter().find(|spec| spec.name.eq_ignore_ascii_case(service))?;
-    group.members.iter().filter(|spec| may_protect(spec, own)).find_map(|spec| spec.labels.get(FAILOVER_AFTER))
+    group.members.iter().filter(|spec| may_back_up(spec, own)).find_map(|spec| spec.labels.get(FAILOVER_AFTER))
 }
 
 /// Like [`group_lease`], for a task on a node. One that is too old would ignore the lease.
@@ -250,19 +250,19 @@ pub(crate) fn task_lease<'a>(tables: &'a Tables, task: &Task, node: NodeId) -> O
 }
 
 /// Returns the record of a slot, or in a group those of all members.
-pub(crate) fn protections_of<'a>(tables: &'a Tables, service: &str, slot: u64) -> Vec<&'a Arc<Protection>> {
-    if tables.protections().next().is_none() {
+pub(crate) fn backup_records_of<'a>(tables: &'a Tables, service: &str, slot: u64) -> Vec<&'a Arc<BackupRecord>> {
+    if tables.backup_records().next().is_none() {
         return Vec::new();
     }
     match &members(tables, service)[..] {
-        [] => tables.protection_of(service, slot).into_iter().collect(),
-        members => members.iter().flat_map(|name| tables.service_protections(name)).collect(),
+        [] => tables.backup_record_of(service, slot).into_iter().collect(),
+        members => members.iter().flat_map(|name| tables.service_backup_records(name)).collect(),
     }
 }
 
 /// Returns the restore or failover of a slot or its group.
 pub(crate) fn switch_of<'a>(tables: &'a Tables, service: &str, slot: u64) -> Option<&'a Switch> {
-    protections_of(tables, service, slot).into_iter().find_map(|record| record.switch.as_ref())
+    backup_records_of(tables, service, slot).into_iter().find_map(|record| record.switch.as_ref())
 }
 
 /// Returns whether a directory among the trees is or contains this path of the host.
@@ -289,7 +289,7 @@ pub(crate) fn is_being_renamed(tables: &Tables, node: NodeId, name: &str) -> boo
 
 /// Returns the node that has the slot's listed bind mounts, if the task waits for it.
 pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
-    let record = tables.protection_of(&task.service_name, task.slot)?;
+    let record = tables.backup_record_of(&task.service_name, task.slot)?;
     let service =
         tables.service_named(&record.service).filter(|service| service.spec.labels.contains_key(SNAPSHOT_BINDS))?;
     let waits = record.switch.is_some() || wait_policy(tables, service, &task.spec) != WaitForVolumes::No;
@@ -298,13 +298,13 @@ pub(crate) fn home_of_binds(tables: &Tables, task: &Task) -> Option<NodeId> {
 
 /// Returns whether the standby copy has a volume that the slot's other volumes have outlived.
 pub(crate) fn lacks_volume(tables: &Tables, task: &Task) -> bool {
-    let records = protections_of(tables, &task.service_name, task.slot);
-    records.iter().any(|record| ProtectedSlot::new(tables, record).check_complete(record).is_err())
+    let records = backup_records_of(tables, &task.service_name, task.slot);
+    records.iter().any(|record| BackedUpSlot::new(tables, record).check_complete(record).is_err())
 }
 
 /// Returns whether the labels ask for a standby copy of the task's slot or its group.
 pub(crate) fn wants_standby(tables: &Tables, task: &Task) -> bool {
-    let records = protections_of(tables, &task.service_name, task.slot);
+    let records = backup_records_of(tables, &task.service_name, task.slot);
     let mut services = records.iter().filter_map(|record| tables.service_named(&record.service));
     services.any(|service| service.spec.labels.contains_key(STANDBY))
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, Availability, ControlError, ControlReply, ControlRequest, DataWork, FAILOVER_AFTER, LEASE_EXPIRY,
-    MovePhase, Protection, ProtectionRequest, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec,
+    Activity, Availability, BackupAction, BackupRecord, ControlError, ControlReply, ControlRequest, DataWork,
+    FAILOVER_AFTER, LEASE_EXPIRY, MovePhase, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec,
 };
 
 use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, forget, mount, seeds, service};
@@ -16,9 +16,9 @@ pub(super) const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
 pub(super) const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
 pub(super) const BACKUPS: &[(&str, &str)] =
     &[("shoal.backup.to", "rest:http://backups/db"), ("shoal.backup.secret", "keys")];
-const FAILOVER: ProtectionRequest = ProtectionRequest::Failover { is_forced: false };
-pub(super) const FORCED: ProtectionRequest = ProtectionRequest::Failover { is_forced: true };
-pub(super) const RESTORE: ProtectionRequest = ProtectionRequest::Restore { at: None, node: None };
+const FAILOVER: BackupAction = BackupAction::Failover { is_forced: false };
+pub(super) const FORCED: BackupAction = BackupAction::Failover { is_forced: true };
+pub(super) const RESTORE: BackupAction = BackupAction::Restore { at: None, node: None };
 pub(super) const FAULTS: [Fault; 3] = [Fault::Kill, Fault::Reboot, Fault::Partition];
 
 pub(super) fn seconds(count: u64) -> Duration {
@@ -47,16 +47,16 @@ pub(super) fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
     swarm
 }
 
-pub(super) fn record(swarm: &Swarm) -> Option<&Protection> {
-    swarm.tables()?.protection_of("db", 1).map(AsRef::as_ref)
+pub(super) fn record(swarm: &Swarm) -> Option<&BackupRecord> {
+    swarm.tables()?.backup_record_of("db", 1).map(AsRef::as_ref)
 }
 
-pub(super) fn request(swarm: &mut Swarm, request: ProtectionRequest) -> Result<ControlReply, ControlError> {
-    swarm.request(ControlRequest::Protect { reference: "db".to_owned(), request })
+pub(super) fn request(swarm: &mut Swarm, request: BackupAction) -> Result<ControlReply, ControlError> {
+    swarm.request(ControlRequest::RequestBackupAction { reference: "db".to_owned(), request })
 }
 
 /// Performs a request, and returns its outcome.
-pub(super) fn perform(swarm: &mut Swarm, wanted: ProtectionRequest, activity: Activity) -> String {
+pub(super) fn perform(swarm: &mut Swarm, wanted: BackupAction, activity: Activity) -> String {
     request(swarm, wanted).unwrap();
     swarm
         .run_while("it ends", |swarm| record(swarm).is_none_or(|it| it.switch.is_some() || it.job(activity).is_some()));
@@ -191,7 +191,7 @@ fn the_only_copy_outlives_its_service_and_its_homes_removal() {
     perform(&mut swarm, FORCED, Activity::Failover);
     swarm.expect_writers(&[standby]);
     swarm.request(remove).unwrap();
-    swarm.run_until("the record is deleted", |tables| tables.protections().next().is_none());
+    swarm.run_until("the record is deleted", |tables| tables.backup_records().next().is_none());
     assert_eq!(standbys(&swarm), []);
 }
 
@@ -249,7 +249,13 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
     let count = |swarm: &Swarm| swarm.world.hosts.iter().map(|host| host.kernel.data.backups.len()).sum::<usize>();
     swarm.run_while("each has a backup", |swarm| {
         assert!(
-            swarm.tables().unwrap().protections().flat_map(|it| &it.jobs).filter(|job| job.issued_at.is_some()).count()
+            swarm
+                .tables()
+                .unwrap()
+                .backup_records()
+                .flat_map(|it| &it.jobs)
+                .filter(|job| job.issued_at.is_some())
+                .count()
                 <= 1
         );
         count(swarm) < 3
@@ -268,7 +274,7 @@ fn a_failed_restore_changes_nothing_and_one_works_without_the_old_node() {
     let [home, other] = swarm.source_and_target();
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "no such backup");
     assert_eq!(swarm.world.scenario.starts.len(), 1);
-    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     swarm.lose_and_remove(home);
     swarm.run_for(seconds(5));
     assert_has(&swarm.explain(), "shoal backup restore db.1");
@@ -280,7 +286,7 @@ fn a_failed_restore_changes_nothing_and_one_works_without_the_old_node() {
 #[test]
 fn a_restore_keeps_the_standby_copy_of_a_lost_node() {
     let mut swarm = start(12, labelled(&[MANUAL, BACKUPS].concat()), "");
-    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     swarm.lose_and_remove(swarm.copies()[0]);
     let copy = record(&swarm).unwrap().standby.as_ref().unwrap().copy.id;
     request(&mut swarm, RESTORE).unwrap();
@@ -325,18 +331,18 @@ fn run(seed: u64) -> usize {
     spec.task.container.mounts.push(mount("log", "/log"));
     spec.task.placement.constraints.clear();
     let mut swarm = start(seed, spec, "generated");
-    perform(&mut swarm, ProtectionRequest::Backup, Activity::Backup);
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     for _ in 0..8 {
         let other = HostId(rng.index(HOSTS));
         let node = Some(format!("h{}", other.0));
         let outcome = match rng.index(8) {
             0 => request(&mut swarm, FAILOVER),
             1 => request(&mut swarm, RESTORE),
-            2 => request(&mut swarm, ProtectionRequest::Restore { at: None, node }),
-            3 => request(&mut swarm, ProtectionRequest::Backup),
+            2 => request(&mut swarm, BackupAction::Restore { at: None, node }),
+            3 => request(&mut swarm, BackupAction::Backup),
             4 => swarm.request(swarm.move_request(other, other)),
             5 => swarm.try_update(|spec| spec.task.force_update += 1),
-            _ => request(&mut swarm, ProtectionRequest::Cancel),
+            _ => request(&mut swarm, BackupAction::Cancel),
         };
         let mut victims = Vec::new();
         for longest in [2000, 16_000].into_iter().take(1 + rng.index(2)) {

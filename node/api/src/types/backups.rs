@@ -9,7 +9,7 @@ use super::{MoveProgress, Timestamp};
 /// The backups and the standby copy of one slot, or the backups of the swarm's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Protection {
+pub struct BackupStatus {
     /// `SERVICE.SLOT` or `swarm`.
     pub subject: String,
     /// Empty for the swarm's state.

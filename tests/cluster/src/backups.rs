@@ -25,7 +25,7 @@ impl Host {
     }
 
     /// Waits until the API's entry for a slot or for `swarm` meets a condition, and returns it.
-    pub fn wait_protection(&self, subject: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    pub fn wait_backup_status(&self, subject: &str, condition: impl Fn(&Value) -> bool) -> Value {
         wait_for(&format!("the backups or the standby copy of {subject} are as expected"), TIMEOUT / 2, || {
             let output = run(
                 Command::new("curl")
@@ -41,9 +41,9 @@ impl Host {
 
     /// Waits until the standby copy has a snapshot that began after this call.
     pub fn wait_fresh_standby(&self, subject: &str) -> Value {
-        let mut slot = self.wait_protection(subject, |_| true);
+        let mut slot = self.wait_backup_status(subject, |_| true);
         for _ in 0..1 + usize::from(slot["Running"]["standby"].is_object()) {
-            slot = self.wait_protection(subject, |next| {
+            slot = self.wait_backup_status(subject, |next| {
                 next["Standby"].is_object() && next["Standby"]["Time"] != slot["Standby"]["Time"]
             });
         }

@@ -1,0 +1,22 @@
+//! A swarm without backups and standby copies.
+
+use shoal_api::types::{BackupStatus, StoredBackup};
+use shoal_api::{ApiError, BackupAction, BackupBackend};
+use shoal_boxed_async::boxed_async;
+
+use super::Fake;
+
+#[boxed_async]
+impl BackupBackend for Fake {
+    async fn backup_statuses(&self, _: Option<&str>) -> Result<Vec<BackupStatus>, ApiError> {
+        Ok(Vec::new())
+    }
+
+    async fn stored_backups(&self, _: &str) -> Result<Vec<StoredBackup>, ApiError> {
+        Ok(Vec::new())
+    }
+
+    async fn request(&self, _: &str, _: BackupAction) -> Result<Vec<BackupStatus>, ApiError> {
+        Ok(Vec::new())
+    }
+}
