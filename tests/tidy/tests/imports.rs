@@ -8,6 +8,7 @@ use std::path::Path;
 
 /// Each crate's directory and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("support/backoff", &[]),
     ("support/boxed-async", &[]),
     ("support/fs", &[]),
     ("support/spawn", &[]),
@@ -149,6 +150,7 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 fn crates_depend_only_on_allowed_crates() {
     for (directory, allowed) in ALLOWED_DEPENDENCIES {
         let is_allowed = |name: &str| match name {
+            "shoal-backoff" => true,
             "shoal-boxed-async" | "shoal-fs" | "shoal-spawn" => {
                 !WITHOUT_IO.contains(directory) && !CORES.contains(directory)
             }
