@@ -30,7 +30,7 @@ use shoal_fs::disk::space::{Disk, disks_of};
 use shoal_manager::LeaderSnapshot;
 use shoal_network::PortTraffic;
 use shoal_proto::model::Role;
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::access::{Rights, UserRole, WHOLE_SWARM};
 use shoal_worker::WorkerHandle;
@@ -154,7 +154,7 @@ impl Sources {
         if !proxy.is_wanted() {
             return None;
         }
-        Some(ProxySeries(timeout(SOURCE_TIMEOUT, proxy.query(Request::Stats)).await.ok().and_then(Result::ok)))
+        Some(ProxySeries(timeout(SOURCE_TIMEOUT, proxy.query(ProxyRequest::Stats)).await.ok().and_then(Result::ok)))
     }
 
     async fn stored(&self) -> Option<Arc<(LeftBehindSeries, RouteSeries, BackupSeries)>> {

@@ -11,7 +11,7 @@ use shoal_fs::disk::space::Disk;
 use shoal_history::limits::SAMPLE_SECONDS;
 use shoal_history::{ContainerReading, Grid, Reading, Recorder, RouteReading, Sample, Store};
 use shoal_proto::model::{AssignmentSet, HealthReport, RestartCondition, ServiceId, TaskState, Timestamp, Workload};
-use shoal_proxy::control::{Request, Traffic};
+use shoal_proxy::control::{ProxyRequest, Traffic};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast, watch};
@@ -143,7 +143,7 @@ impl HistorySampler {
         if !self.proxy.is_wanted() {
             return Some(Ok(Vec::new()));
         }
-        let reply = timeout(SAMPLE_GAP, self.proxy.query(Request::RouteStats)).await.ok()?;
+        let reply = timeout(SAMPLE_GAP, self.proxy.query(ProxyRequest::RouteStats)).await.ok()?;
         Some(reply.map(|reply| reply.service_routes.into_iter().map(route_reading).collect()))
     }
 

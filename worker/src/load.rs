@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use shoal_engine::{ContainerUsage, Engine};
 use shoal_proto::model::{AssignmentSet, LoadReport, RouteTable, Share, TaskId};
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -50,7 +50,7 @@ impl LoadSampler {
                 .any(|it| it.is_measured || it.canary.is_some());
             let mut report = LoadReport::default();
             // `doctor` reports a proxy that does not answer, and the leader misses its samples.
-            if has_proxy && let Ok(reply) = self.proxy.query(Request::Sample).await {
+            if has_proxy && let Ok(reply) = self.proxy.query(ProxyRequest::Sample).await {
                 report = reply.load;
             }
             must_repeat = report.requests.as_ref().is_some_and(|active| !active.is_empty());

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use shoal_proto::model::{RouteTable, TaskId};
-use shoal_proxy::control::{Channel, Reply, Request};
+use shoal_proxy::control::{Channel, ProxyRequest, Reply};
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -24,7 +24,7 @@ pub use access_log::{LogVisitor, LogWalk};
 pub use process::PROXY_DIRECTORY;
 pub(crate) use process::Processes;
 
-type Query = (Request, oneshot::Sender<Result<Reply, String>>);
+type Query = (ProxyRequest, oneshot::Sender<Result<Reply, String>>);
 
 #[derive(Debug, Clone)]
 pub struct ProxyHandle {
@@ -87,7 +87,7 @@ impl ProxyHandle {
     }
 
     /// Fails with the reason why no proxy runs.
-    pub async fn query(&self, request: Request) -> Result<Reply, String> {
+    pub async fn query(&self, request: ProxyRequest) -> Result<Reply, String> {
         let (reply, response) = oneshot::channel();
         drop(self.queries.send((request, reply)).await);
         response.await.unwrap_or_else(|_| Err("the daemon is stopping".to_owned()))
@@ -96,7 +96,7 @@ impl ProxyHandle {
     /// Visits the requests that follow the sequence number `after`, from the latest to the oldest.
     pub async fn walk_log(&self, after: u64, visit: LogVisitor<'_>) -> Result<LogWalk, String> {
         // If the request at the cursor is still in memory, no file is read.
-        let recent = self.query(Request::Log(after.saturating_sub(1))).await?.log;
+        let recent = self.query(ProxyRequest::Log(after.saturating_sub(1))).await?.log;
         self.log.walk(recent, after, visit).await.map_err(|error| format!("failed to read the access log: {error}"))
     }
 
@@ -237,14 +237,14 @@ impl ProxySupervisor {
                 Err(error) => return Err(error),
             }
         }
-        let reply = self.call(&Request::Apply(self.sent.difference(routes))).await?;
+        let reply = self.call(&ProxyRequest::Apply(self.sent.difference(routes))).await?;
         self.sent = Arc::clone(routes);
         self.processes.stop_others().await?;
         opened.map(|()| reply)
     }
 
-    async fn call(&mut self, request: &Request) -> io::Result<Reply> {
-        if let (Some(error), Request::Stats | Request::RouteStats) = (&self.error, request) {
+    async fn call(&mut self, request: &ProxyRequest) -> io::Result<Reply> {
+        if let (Some(error), ProxyRequest::Stats | ProxyRequest::RouteStats) = (&self.error, request) {
             return Err(io::Error::other(error.clone()));
         }
         let channel = self

@@ -18,7 +18,7 @@ use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_fs::{AtomicFile, Durability};
 
-use crate::host::Host;
+use crate::host::DaemonAddress;
 
 /// The configuration directory, such as `~/.docker`. It need not exist.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub struct SwarmContext {
     /// The swarm's ID.
     pub swarm: String,
     /// The first is the context's own address, and the only one that `docker` uses.
-    pub managers: Vec<Host>,
+    pub managers: Vec<DaemonAddress>,
 }
 
 impl Context {
@@ -61,7 +61,7 @@ impl Context {
         if self.managers.first() != Some(&self.host) {
             return None;
         }
-        let managers = self.managers.iter().filter_map(|address| Host::parse(address).ok()).collect();
+        let managers = self.managers.iter().filter_map(|address| DaemonAddress::parse(address).ok()).collect();
         Some(SwarmContext { name: name.to_owned(), swarm: self.swarm.clone()?, managers })
     }
 }
@@ -137,7 +137,7 @@ impl ConfigDir {
     }
 
     pub fn save_swarm_context(&self, context: &SwarmContext) -> Result<(), Error> {
-        let managers: Vec<String> = context.managers.iter().map(Host::to_string).collect();
+        let managers: Vec<String> = context.managers.iter().map(DaemonAddress::to_string).collect();
         let meta = json!({
             "Name": context.name,
             "Metadata": {"Description": "Shoal swarm", "ShoalSwarm": context.swarm, "ShoalManagers": managers},

@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use shoal_console::error::Error;
 
 use crate::endpoint::Endpoint;
-use crate::host::Host;
+use crate::host::DaemonAddress;
 
 /// A request body: bytes in memory, or a streamed file.
 pub type RequestBody = BoxBody<Bytes, std::io::Error>;
@@ -56,7 +56,7 @@ impl Connections {
 
     /// Offers a connection for reuse after its response was read to the end.
     pub(crate) async fn release(&self, mut connection: Connection) {
-        if matches!(self.endpoint.host, Host::Ssh(_))
+        if matches!(self.endpoint.host, DaemonAddress::Ssh(_))
             && matches!(tokio::time::timeout(SSH_IDLE_WAIT, connection.ready()).await, Ok(Ok(())))
         {
             self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);

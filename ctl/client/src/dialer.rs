@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use crate::host::Host;
+use crate::host::DaemonAddress;
 use crate::ssh::{RootShell, SshStream};
 
 /// A connection over any transport.
@@ -32,11 +32,11 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    pub(crate) async fn dial(&self, host: &Host) -> Result<Box<dyn Stream>, Error> {
+    pub(crate) async fn dial(&self, host: &DaemonAddress) -> Result<Box<dyn Stream>, Error> {
         let connect_error = |source| Error::Connect { host: host.to_string(), origin: self.origin.clone(), source };
         match host {
-            Host::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(connect_error)?)),
-            Host::Tcp(address, port) => {
+            DaemonAddress::Unix(path) => Ok(Box::new(UnixStream::connect(path).await.map_err(connect_error)?)),
+            DaemonAddress::Tcp(address, port) => {
                 let stream = TcpStream::connect((address.as_str(), *port)).await.map_err(connect_error)?;
                 stream.set_nodelay(true).map_err(connect_error)?;
                 let Some(config) = &self.tls else { return Ok(Box::new(stream)) };
@@ -46,7 +46,7 @@ impl Dialer {
                 let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
                 Ok(Box::new(result.map_err(|error| self.handshake_error(host, &error))?))
             }
-            Host::Ssh(host) => {
+            DaemonAddress::Ssh(host) => {
                 let stream = match &self.shell {
                     Some(shell) => shell.dial().await,
                     None => SshStream::open(host, self.ssh_timeout),
@@ -57,17 +57,17 @@ impl Dialer {
     }
 
     /// Describes a connection that was opened but failed before the first response.
-    pub(crate) fn handshake_error(&self, host: &Host, error: &(dyn std::error::Error + 'static)) -> Error {
+    pub(crate) fn handshake_error(&self, host: &DaemonAddress, error: &(dyn std::error::Error + 'static)) -> Error {
         let hint = match (host, &self.tls) {
-            (Host::Ssh(_), _) => {
+            (DaemonAddress::Ssh(_), _) => {
                 "check that ssh can log in, and that the remote host has shoal on its PATH and runs shoald"
             }
-            (Host::Tcp(..), Some(_)) => {
+            (DaemonAddress::Tcp(..), Some(_)) => {
                 "check that the daemon serves TLS on this port, that its certificate names this host and is signed by \
                  your CA (--tlscacert), and that it accepts your client certificate (--tlscert, --tlskey)"
             }
-            (Host::Tcp(..), None) => "if the daemon requires TLS, add --tlsverify or set DOCKER_TLS_VERIFY=1",
-            (Host::Unix(_), _) => "the daemon may be restarting: run the command again, then check its log",
+            (DaemonAddress::Tcp(..), None) => "if the daemon requires TLS, add --tlsverify or set DOCKER_TLS_VERIFY=1",
+            (DaemonAddress::Unix(_), _) => "the daemon may be restarting: run the command again, then check its log",
         };
         let mut root_cause = error;
         while let Some(source) = root_cause.source() {

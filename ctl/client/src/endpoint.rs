@@ -7,14 +7,14 @@ use shoal_console::error::{AddressOrigin, Error};
 
 use crate::config::{ConfigDir, SwarmContext};
 use crate::dialer::{Dialer, Stream};
-use crate::host::{Host, SshHost};
+use crate::host::{DaemonAddress, SshHost};
 use crate::managers::Managers;
 use crate::ssh::RootShell;
 
 /// A daemon and the settings for talking to it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    pub(crate) host: Host,
+    pub(crate) host: DaemonAddress,
     pub(crate) dialer: Dialer,
     /// Set only for a context that verifies the daemon with its own CA.
     pub(crate) managers: Option<Arc<Managers>>,
@@ -26,7 +26,7 @@ pub struct Endpoint {
 impl Endpoint {
     /// Returns the daemon on the shell's host.
     pub fn through(shell: RootShell, config: ConfigDir) -> Self {
-        let host = Host::Ssh(shell.host.clone());
+        let host = DaemonAddress::Ssh(shell.host.clone());
         let dialer = Dialer {
             origin: AddressOrigin::Flag,
             tls: None,
@@ -37,7 +37,7 @@ impl Endpoint {
     }
 
     pub fn ssh_host(&self) -> Option<&SshHost> {
-        if let Host::Ssh(host) = &self.host { Some(host) } else { None }
+        if let DaemonAddress::Ssh(host) = &self.host { Some(host) } else { None }
     }
 
     pub fn swarm_context(&self) -> Option<&SwarmContext> {
@@ -45,7 +45,7 @@ impl Endpoint {
     }
 
     pub fn is_unix_socket(&self) -> bool {
-        matches!(self.host, Host::Unix(_))
+        matches!(self.host, DaemonAddress::Unix(_))
     }
 
     /// Returns the daemon's address, such as `unix:///var/run/shoal.sock`.

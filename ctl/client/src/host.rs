@@ -7,7 +7,7 @@ use shoal_console::error::HostError;
 
 /// The address of a daemon's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Host {
+pub enum DaemonAddress {
     Unix(PathBuf),
     /// Host name or address, and port.
     Tcp(String, u16),
@@ -23,7 +23,7 @@ pub struct SshHost {
     pub socket: Option<String>,
 }
 
-impl Host {
+impl DaemonAddress {
     /// Parses an address. As in `docker` and `dockerd`, the default TCP port is the same with and without TLS.
     pub fn parse(text: &str) -> Result<Self, HostError> {
         let (scheme, rest) = match text.split_once("://") {
@@ -105,7 +105,7 @@ fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
     if address.is_empty() { Err(HostError::NoAddress) } else { Ok((address, port)) }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for DaemonAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unix(path) => write!(out, "unix://{}", path.display()),
@@ -132,16 +132,16 @@ const TCP_PORT: u16 = 2375;
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Host, HostError> {
-        Host::parse(text)
+    fn parse(text: &str) -> Result<DaemonAddress, HostError> {
+        DaemonAddress::parse(text)
     }
 
     #[test]
     fn parses_addresses_and_reports_errors() {
-        assert_eq!(parse("tcp://[fe80::1]:77").unwrap(), Host::Tcp("fe80::1".into(), 77));
+        assert_eq!(parse("tcp://[fe80::1]:77").unwrap(), DaemonAddress::Tcp("fe80::1".into(), 77));
         assert_eq!(parse("tcp://[fe80::1]").unwrap().to_string(), "tcp://[fe80::1]:2375");
-        assert_eq!(parse("10.0.0.1:99").unwrap(), Host::Tcp("10.0.0.1".into(), 99));
-        assert_eq!(parse("/tmp/x.sock").unwrap(), Host::Unix("/tmp/x.sock".into()));
+        assert_eq!(parse("10.0.0.1:99").unwrap(), DaemonAddress::Tcp("10.0.0.1".into(), 99));
+        assert_eq!(parse("/tmp/x.sock").unwrap(), DaemonAddress::Unix("/tmp/x.sock".into()));
         assert!(matches!(parse("ftp://there"), Err(HostError::Scheme(scheme)) if scheme == "ftp"));
         assert!(matches!(parse("tcp://a:b"), Err(HostError::Port(_))));
         assert!(matches!(parse("unix://x"), Err(HostError::RelativePath)));

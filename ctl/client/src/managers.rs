@@ -21,14 +21,14 @@ use tokio::time::timeout;
 
 use crate::config::replace;
 use crate::dialer::{Dialer, Stream};
-use crate::host::Host;
+use crate::host::DaemonAddress;
 
 #[derive(Debug)]
 pub(crate) struct Managers {
     known: Vec<String>,
     file: PathBuf,
     /// A command stays with one manager while it can, because images and execs belong to one.
-    chosen: Mutex<Option<Host>>,
+    chosen: Mutex<Option<DaemonAddress>>,
 }
 
 impl Managers {
@@ -44,7 +44,7 @@ impl Managers {
     }
 
     /// Connects to `first`, or else to another manager.
-    pub(crate) async fn dial(&self, dialer: &Dialer, first: &Host) -> Result<Box<dyn Stream>, Error> {
+    pub(crate) async fn dial(&self, dialer: &Dialer, first: &DaemonAddress) -> Result<Box<dyn Stream>, Error> {
         let chosen = self.chosen.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(host) = chosen
             && let Ok(Ok(stream)) = timeout(MANAGER_TIMEOUT, dialer.dial(&host)).await
@@ -52,8 +52,8 @@ impl Managers {
             return Ok(stream);
         }
         let mut hosts = vec![first.clone()];
-        for host in self.known.iter().filter_map(|address| Host::parse(address).ok()) {
-            if matches!(host, Host::Tcp(..)) && !hosts.contains(&host) {
+        for host in self.known.iter().filter_map(|address| DaemonAddress::parse(address).ok()) {
+            if matches!(host, DaemonAddress::Tcp(..)) && !hosts.contains(&host) {
                 hosts.push(host);
             }
         }
@@ -80,7 +80,7 @@ enum Probe {
 
 /// Returns the first manager that can serve users, or else one that responds. Each is tried when the one before it has
 /// failed or is slow. If none responds, returns the error of `first`.
-async fn choose(dialer: &Dialer, first: &Host, hosts: Vec<Host>) -> Result<Host, Error> {
+async fn choose(dialer: &Dialer, first: &DaemonAddress, hosts: Vec<DaemonAddress>) -> Result<DaemonAddress, Error> {
     let mut untried = hosts.into_iter();
     let mut probes = FuturesUnordered::new();
     let mut responding = None;
@@ -100,16 +100,16 @@ async fn choose(dialer: &Dialer, first: &Host, hosts: Vec<Host>) -> Result<Host,
     }
 }
 
-fn timed_out(dialer: &Dialer, host: &Host) -> Error {
+fn timed_out(dialer: &Dialer, host: &DaemonAddress) -> Error {
     Error::Connect { host: host.to_string(), origin: dialer.origin.clone(), source: io::ErrorKind::TimedOut.into() }
 }
 
-async fn probe(dialer: &Dialer, host: &Host) -> Probe {
+async fn probe(dialer: &Dialer, host: &DaemonAddress) -> Probe {
     let Ok(outcome) = timeout(MANAGER_TIMEOUT, ping(dialer, host)).await else { return Probe::TimedOut };
     outcome.unwrap_or_else(Probe::Failed)
 }
 
-async fn ping(dialer: &Dialer, host: &Host) -> Result<Probe, Error> {
+async fn ping(dialer: &Dialer, host: &DaemonAddress) -> Result<Probe, Error> {
     let failed = |error: hyper::Error| dialer.handshake_error(host, &error);
     let (mut connection, driver) = handshake(TokioIo::new(dialer.dial(host).await?)).await.map_err(failed)?;
     let request = Request::head("/_ping").header("host", host.header()).body(Empty::<bytes::Bytes>::new());

@@ -14,7 +14,7 @@ use shoal_console::streams::note;
 use crate::config::{ConfigDir, is_missing};
 use crate::dialer::Dialer;
 use crate::endpoint::Endpoint;
-use crate::host::{DEFAULT_SOCKET, Host};
+use crate::host::{DEFAULT_SOCKET, DaemonAddress};
 use crate::managers::Managers;
 use crate::tls::{TlsSettings, identity_in};
 
@@ -102,9 +102,9 @@ impl Selection {
                 (origin, address, tls)
             }
         };
-        let host = Host::parse(&address).map_err(|source| invalid_address(&address, &origin, source))?;
+        let host = DaemonAddress::parse(&address).map_err(|source| invalid_address(&address, &origin, source))?;
         let tls = match tls {
-            Some(mut settings) if matches!(host, Host::Tcp(..)) => {
+            Some(mut settings) if matches!(host, DaemonAddress::Tcp(..)) => {
                 adjust(&mut settings);
                 Some(settings.load()?)
             }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use futures_util::future::join_all;
 use shoal_api::types::{InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, Reachability, SystemInfo};
 use shoal_client::Client;
-use shoal_client::host::Host;
+use shoal_client::host::DaemonAddress;
 use shoal_client::nodes::list_nodes;
 use shoal_client::ssh::quote;
 use shoal_client::swarm::{fetch_swarm, limited_logs};
@@ -309,7 +309,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Adds the hosts that are managers to a context's list, unless it has them.
-    pub(crate) fn add_managers(&self, managers: &mut Vec<Host>) {
+    pub(crate) fn add_managers(&self, managers: &mut Vec<DaemonAddress>) {
         for (host, step) in self.hosts.iter().zip(&self.plan.steps) {
             let address = context::address(&host.connection.destination);
             if step.role == NodeRole::Manager && !managers.contains(&address) {

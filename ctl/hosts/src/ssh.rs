@@ -16,7 +16,7 @@ use std::time::Instant;
 use std::{fmt, io};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
-use shoal_client::host::{Host, SshHost};
+use shoal_client::host::{DaemonAddress, SshHost};
 use shoal_client::limits::MANAGER_TIMEOUT;
 use shoal_client::ssh::{self, DOCKER, RootShell, SHOAL, SshStream, Sudo};
 use shoal_client::{Client, ConfigDir, Endpoint};
@@ -51,7 +51,7 @@ impl FromStr for Destination {
 impl fmt::Display for Destination {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            SshHost { port: Some(_), .. } => Host::Ssh(self.0.clone()).fmt(out),
+            SshHost { port: Some(_), .. } => DaemonAddress::Ssh(self.0.clone()).fmt(out),
             SshHost { user: Some(user), name, .. } => write!(out, "{user}@{name}"),
             SshHost { name, .. } => out.write_str(name),
         }

@@ -13,7 +13,7 @@ use shoal_manager::routes::{PROXY_VERSION, is_selected, settings};
 use shoal_manager::{Tables, certificates};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlRequest, HostPause, Node, NodeId, Route};
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 use shoal_syntax::access::Right;
 use shoal_worker::ProxyHandle;
 
@@ -138,7 +138,7 @@ impl RouteBackend for Routes {
     }
 
     async fn node_traffic(&self) -> Result<NodeTraffic, ApiError> {
-        Ok(convert::node_traffic(self.proxy.query(Request::Stats).await.map_err(ApiError::unavailable)?))
+        Ok(convert::node_traffic(self.proxy.query(ProxyRequest::Stats).await.map_err(ApiError::unavailable)?))
     }
 
     async fn node_access_log(&self, request: NodeLogRequest) -> Result<AccessLog, ApiError> {

@@ -1,7 +1,7 @@
 //! Executes a parsed template for one task.
 
 use shoal_template::tree::Literal;
-use shoal_template::{Host, excerpt};
+use shoal_template::{Environment, excerpt};
 
 use super::check::unknown_field;
 use super::functions::{Function, render};
@@ -94,7 +94,7 @@ struct Expansion<'a> {
     text: String,
 }
 
-impl<'a> Host for Expansion<'a> {
+impl<'a> Environment for Expansion<'a> {
     type Value = Value<'a>;
     type Error = TemplateError;
     type Items = Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + 'a>;

@@ -5,7 +5,7 @@ use crate::tree::{Block, Expression, Literal, Node, PIPELINE, Target, Template};
 use crate::{Dialect, Error};
 
 /// Supplies the values and functions of a template, and receives its output. Any error stops the execution.
-pub trait Host {
+pub trait Environment {
     type Value: Clone;
     type Error: From<Error>;
     /// The key and value pairs that a `range` iterates over.
@@ -57,7 +57,7 @@ impl Template {
     ///
     /// # Errors
     /// Fails if the host does, if a variable or template is undefined, or if calls are nested too deeply.
-    pub fn execute<H: Host>(&self, host: &mut H, root: &H::Value) -> Result<(), H::Error> {
+    pub fn execute<H: Environment>(&self, host: &mut H, root: &H::Value) -> Result<(), H::Error> {
         let variables = vec![("", root.clone())];
         let mut walk = Walk { template: self, host, root, variables, depth: 0, is_outermost: true };
         walk.nodes(&self.nodes, root).map(drop)
@@ -65,7 +65,7 @@ impl Template {
 }
 
 /// The state of one execution.
-struct Walk<'a, H: Host> {
+struct Walk<'a, H: Environment> {
     template: &'a Template,
     host: &'a mut H,
     root: &'a H::Value,
@@ -84,7 +84,7 @@ enum Flow {
     Continue,
 }
 
-impl<'a, H: Host> Walk<'a, H> {
+impl<'a, H: Environment> Walk<'a, H> {
     fn nodes(&mut self, nodes: &'a [Node], dot: &H::Value) -> Result<Flow, H::Error> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {

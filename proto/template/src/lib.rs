@@ -1,7 +1,7 @@
 //! Go's `text/template` language, generic over the value type.
 //!
 //! This crate owns the syntax and the control flow: actions, pipelines, variables, `if`, `with`, `range`, nested
-//! templates, comments and trim markers. A [`Host`] supplies the values, the functions and the work limit. The daemon
+//! templates, comments and trim markers. A [`Environment`] supplies the values, the functions and the work limit. The daemon
 //! expands task templates with one host, and the CLI formats JSON with another. Each turns an [`Error`] into its own
 //! user-facing message.
 
@@ -13,7 +13,7 @@ mod lex;
 mod parse;
 pub mod tree;
 
-pub use execute::Host;
+pub use execute::Environment;
 pub use lex::excerpt;
 pub use tree::Template;
 

@@ -26,7 +26,7 @@ const MESSAGE: u8 = 0;
 const URGENT: u8 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Request {
+pub enum ProxyRequest {
     /// The first one on a connection replaces the whole table.
     Apply(RouteDiff),
     Stats,
@@ -87,7 +87,7 @@ impl Channel {
         self.0.async_io(Interest::WRITABLE, send).await
     }
 
-    pub async fn call(&mut self, request: &Request) -> io::Result<Reply> {
+    pub async fn call(&mut self, request: &ProxyRequest) -> io::Result<Reply> {
         self.send(request).await?;
         let mut is_urgent = false;
         while self.next_tag().await? == URGENT {

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::{self, Accepted};
-use crate::control::{Channel, Reply, Request};
+use crate::control::{Channel, ProxyRequest, Reply};
 use crate::limits::{CONNECTIONS_MAX, DRAIN_TIME, POOL_TIME, SHUTDOWN_TIME, THREADS_MAX};
 use crate::state::Shared;
 use crate::stats::AccessLog;
@@ -123,17 +123,17 @@ impl Server {
                 }
             };
             let reply = match channel.receive().await? {
-                Request::Apply(diff) if diff.is_empty() => Reply::default(),
-                Request::Apply(diff) => {
+                ProxyRequest::Apply(diff) if diff.is_empty() => Reply::default(),
+                ProxyRequest::Apply(diff) => {
                     records.apply(diff);
                     self.apply(&records);
                     self.listen(std::mem::take(&mut listeners))?;
                     Reply::default()
                 }
-                Request::Sample => Reply { load: shared.table.load().sample(), ..Reply::default() },
-                Request::Stats => shared.table.load().stats(),
-                Request::RouteStats => shared.table.load().route_stats(),
-                Request::Log(after) => Reply { log: shared.log.lines.read(after), ..Reply::default() },
+                ProxyRequest::Sample => Reply { load: shared.table.load().sample(), ..Reply::default() },
+                ProxyRequest::Stats => shared.table.load().stats(),
+                ProxyRequest::RouteStats => shared.table.load().route_stats(),
+                ProxyRequest::Log(after) => Reply { log: shared.log.lines.read(after), ..Reply::default() },
             };
             self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);
             let is_draining = self.draining.iter().any(|(_, since)| since.elapsed() < DRAIN_TIME);

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use shoal_console::escape;
 use shoal_console::streams::is_terminal;
 use shoal_template::tree::Literal;
-use shoal_template::{Host, Template};
+use shoal_template::{Environment, Template};
 
 use super::typed::{EmptyField, printed};
 use super::{functions, show};
@@ -37,7 +37,7 @@ struct Renderer<'a> {
     on_terminal: bool,
 }
 
-impl Host for Renderer<'_> {
+impl Environment for Renderer<'_> {
     type Value = Value;
     type Error = TemplateError;
     type Items = std::vec::IntoIter<(Value, Value)>;

@@ -1,6 +1,6 @@
 //! The choice of a task, retries and draining.
 
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 
 use crate::fixture::{Proxy, assert_has, get};
 
@@ -85,7 +85,7 @@ async fn a_request_that_may_have_crashed_its_task_reaches_no_other_replica() {
     task.head().await;
     drop(task);
     client.response(502).await;
-    let entry = proxy.channel.call(&Request::Log(0)).await.unwrap().log.pop().unwrap();
+    let entry = proxy.channel.call(&ProxyRequest::Log(0)).await.unwrap().log.pop().unwrap();
     assert_eq!((entry.failed_tasks.concat(), entry.task), ("web.1".to_owned(), "web.1".to_owned()));
 }
 
@@ -104,7 +104,7 @@ async fn a_request_that_a_stopped_task_leaves_unanswered_goes_to_another() {
         }
     }
     client.response(204).await;
-    let entry = proxy.channel.call(&Request::Log(0)).await.unwrap().log.pop().unwrap();
+    let entry = proxy.channel.call(&ProxyRequest::Log(0)).await.unwrap().log.pop().unwrap();
     assert_eq!((entry.failed_tasks.concat(), entry.task), ("web.1".to_owned(), "web.2".to_owned()));
 }
 
@@ -124,7 +124,7 @@ async fn a_removed_task_finishes_its_requests_while_new_ones_wait_for_its_succes
     old.write(KEEP_ALIVE).await;
     client.response(204).await;
     assert_eq!(old.rest().await, "");
-    let reply = proxy.channel.call(&Request::Stats).await.unwrap();
+    let reply = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
     assert!(!reply.is_draining && reply.busy_tasks.is_empty());
     proxy.set_service(1, SHOP, &[2]).await;
     // The proxy may have probed the old task.
@@ -149,7 +149,7 @@ async fn a_stopping_proxy_answers_its_open_requests() {
     let mut client = proxy.send(&get("/", "")).await;
     let (_, task) = proxy.accept().await;
     proxy.stop = None;
-    while proxy.channel.call(&Request::Stats).await.is_ok() {}
+    while proxy.channel.call(&ProxyRequest::Stats).await.is_ok() {}
     task.answer().await;
     client.response(204).await;
     assert_eq!(client.rest().await, "");

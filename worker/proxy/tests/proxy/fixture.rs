@@ -9,7 +9,7 @@ use shoal_proto::model::{
     Id, Labels, NodeId, ProxySettings, RouteBackend, RouteKey, RouteRecord, ServiceId, ServiceRecord, ServiceRoutes,
     TaskId,
 };
-use shoal_proxy::control::{Channel, Reply, Request};
+use shoal_proxy::control::{Channel, ProxyRequest, Reply};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::Handle;
@@ -118,7 +118,7 @@ impl Proxy {
     }
 
     pub(crate) async fn set(&mut self, key: RouteKey, record: RouteRecord) -> Reply {
-        self.channel.call(&Request::Apply([(key, Some(record))].into())).await.unwrap()
+        self.channel.call(&ProxyRequest::Apply([(key, Some(record))].into())).await.unwrap()
     }
 
     pub(crate) fn task(&self, number: u8) -> SocketAddr {

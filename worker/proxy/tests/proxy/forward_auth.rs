@@ -1,7 +1,7 @@
 //! Forward authentication. Task 1 is the application, and task 2 the sign-in service.
 
 use shoal_proto::model::{Id, ServiceId, ServiceRecord};
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 
 use crate::fixture::{Proxy, Wire, assert_has, get};
 
@@ -101,7 +101,7 @@ async fn a_refusal_reaches_the_client_also_for_a_websocket_and_wakes_nothing() {
         }
         assert_eq!(client.read_until("\n").await, "Sign in\n");
     }
-    let sample = proxy.channel.call(&Request::Sample).await.unwrap();
+    let sample = proxy.channel.call(&ProxyRequest::Sample).await.unwrap();
     assert!(!sample.is_urgent && sample.load.requests.unwrap().is_empty());
 }
 

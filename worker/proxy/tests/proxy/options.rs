@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{HostRecord, RouteKey, RouteRecord};
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 use tokio::io::AsyncWriteExt;
 
 use crate::fixture::{Proxy, assert_has, get};
@@ -176,19 +176,19 @@ async fn requests_are_counted_and_logged_without_their_query() {
     proxy.forwarded(&get("/a?token=1", "")).await;
     proxy.set_service(1, "http://shop.test,http://other.test", &[3]).await;
     proxy.answered(&get("/b", ""), 502).await;
-    assert_eq!(proxy.channel.call(&Request::Stats).await.unwrap().routes[0].responses, [0, 1, 0, 0, 1]);
-    let log = proxy.channel.call(&Request::Log(0)).await.unwrap().log;
+    assert_eq!(proxy.channel.call(&ProxyRequest::Stats).await.unwrap().routes[0].responses, [0, 1, 0, 0, 1]);
+    let log = proxy.channel.call(&ProxyRequest::Log(0)).await.unwrap().log;
     assert_eq!(
         log.iter().map(|it| format!("{} {} {}", it.url, it.status, it.task)).collect::<Vec<_>>(),
         ["http://shop.test/a 204 web.1", "http://shop.test/b 502 web.3"]
     );
-    assert_eq!(proxy.channel.call(&Request::Log(log[0].sequence)).await.unwrap().log.len(), 1);
+    assert_eq!(proxy.channel.call(&ProxyRequest::Log(log[0].sequence)).await.unwrap().log.len(), 1);
 }
 
 #[tokio::test]
 async fn recent_requests_show_that_a_route_which_has_worked_now_fails() {
     async fn recent(proxy: &mut Proxy) -> [(u64, u64); 2] {
-        let stats = proxy.channel.call(&Request::Stats).await.unwrap();
+        let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
         [&stats.routes[0], &stats.tasks[0]].map(|traffic| (traffic.recent_errors, traffic.recent_requests))
     }
     let spec = "http://shop.test max-body=1";

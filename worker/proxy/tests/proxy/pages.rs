@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use shoal_proto::model::{HostPause, HostRecord, ProxySettings, RouteKey, RouteRecord, ServiceRecord};
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 use tokio::net::TcpStream;
 
 use crate::fixture::{Proxy, assert_has, get};
@@ -82,7 +82,7 @@ async fn a_paused_host_shows_its_message_as_text_and_counts_no_errors() {
         assert_has(&html, part);
     }
     assert!(page(&proxy, "/", "").await.ends_with("\n503 Service Unavailable\n<b>Back & {{status}}\n"));
-    assert!(proxy.channel.call(&Request::Stats).await.unwrap().routes.is_empty());
+    assert!(proxy.channel.call(&ProxyRequest::Stats).await.unwrap().routes.is_empty());
     proxy.answered(&get("/private", ""), 403).await;
     proxy.answered(&get("/.well-known/acme-challenge/0123456789abcdefghijkl", ""), 200).await;
     set_pause(&mut proxy, None).await;

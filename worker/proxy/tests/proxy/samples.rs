@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shoal_proto::model::{CanaryRoute, LoadReport, ServiceRecord, Share, Version};
-use shoal_proxy::control::Request;
+use shoal_proxy::control::ProxyRequest;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -22,7 +22,7 @@ async fn with_canary(share: Share, tasks: &[u8]) -> Proxy {
 }
 
 async fn sample(proxy: &mut Proxy) -> LoadReport {
-    proxy.channel.call(&Request::Sample).await.unwrap().load
+    proxy.channel.call(&ProxyRequest::Sample).await.unwrap().load
 }
 
 async fn task_for(proxy: &mut Proxy, headers: &str) -> u8 {
